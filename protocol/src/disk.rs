@@ -7,8 +7,6 @@ use crate::message::Capacity;
 use crate::suitability::Suitability;
 use crate::{Incarnation, NodeId};
 
-/// The feature level that a node needs to receive a [`DiskReport`].
-pub const DISK_REPORT_LEVEL: u32 = 8;
 const PAYLOAD_BYTES: usize = 52;
 const STALLED: u64 = 1;
 const SHORT_OF_SPACE: u64 = 2;
@@ -22,34 +20,19 @@ const CAPACITY_SHIFT: u32 = 8;
 const CAPACITIES: [Capacity; 4] = [Capacity::Enough, Capacity::NoGrowth, Capacity::Removals, Capacity::None];
 /// [`Probing`] takes three bits of the flags, from this one on.
 const PROBING_SHIFT: u32 = 10;
-const PROBINGS: [Probing; 5] = [Probing::ByTimer, Probing::OnRequest, Probing::Poll, Probing::Request, Probing::Answer];
 
-/// [`Candidacy`] takes two bytes of the flags, from this bit on.
-const CANDIDACY_SHIFT: u32 = 16;
-
-/// The part of a [`Suitability`] that version 0.8.0 knows. Version 0.7.0 sends the default, and ignores this part.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Candidacy {
-    /// The sender's setting `leader-priority`. It is encoded as its exclusive or with the default.
-    pub priority: u8,
-    /// The number of voters that the sender is not connected to. It is 255 if the sender should not lead.
-    pub unreached: u8,
-}
-
-/// What the frame of a [`DiskReport`] says about probes, which are the writes that only test a disk.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
+/// What a [`DiskReport`] says about probes, which are the writes that only test a disk.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Probing {
-    /// The sender probes its disk regularly and ignores requests, as version 0.5.0 does.
-    ByTimer,
-    /// The sender probes its disk when it is asked to. The following values imply this.
-    OnRequest,
+    /// The report asks for nothing.
+    #[default]
+    None = 1,
     /// The sender's health is being polled, so the receiver should probe its disk within a minute of its last sync.
-    Poll,
+    Poll = 2,
     /// The receiver should probe its disk now, and answer.
-    Request,
+    Request = 3,
     /// The report answers a request.
-    Answer,
+    Answer = 4,
 }
 
 /// The condition of the sender's disk. The default holds for a connection until its first report.
@@ -79,6 +62,10 @@ pub struct DiskReport {
     /// A volume that the receiver may not know: the smallest that can hold the keys, or a correction of a figure that
     /// the sender has received. `None` is encoded as zeroes.
     pub volume: Option<MemberVolume>,
+    /// A request for a probe, or the answer to one.
+    pub probing: Probing,
+    /// The sender's ability to lead, or `None` if it has not judged that yet.
+    pub suitability: Option<Suitability>,
 }
 
 /// The size of a member's volume, as that member has reported it.
@@ -102,58 +89,9 @@ impl MemberVolume {
     }
 }
 
-impl Candidacy {
-    /// The priority of a node without the setting.
-    pub const DEFAULT_PRIORITY: u8 = 50;
-
-    /// Decodes this part of the frame.
-    pub fn decode(frame: &Frame<'_>) -> Result<Self, DecodeError> {
-        let flags = frame.fields_of(Kind::DiskReport)?.u64("flags")?;
-        let [priority, unreached, ..] = (flags >> CANDIDACY_SHIFT).to_le_bytes();
-        Ok(Self { priority: priority ^ Self::DEFAULT_PRIORITY, unreached })
-    }
-
-    pub(crate) fn flags(self) -> u64 {
-        u64::from(u16::from_le_bytes([self.priority ^ Self::DEFAULT_PRIORITY, self.unreached])) << CANDIDACY_SHIFT
-    }
-}
-
-impl Default for Candidacy {
-    fn default() -> Self {
-        Self { priority: Self::DEFAULT_PRIORITY, unreached: 0 }
-    }
-}
-
-impl Probing {
-    /// Decodes this part of the frame. An unknown value asks for nothing.
-    pub fn decode(frame: &Frame<'_>) -> Result<Self, DecodeError> {
-        let flags = frame.fields_of(Kind::DiskReport)?.u64("flags")?;
-        Ok(PROBINGS.get((flags >> PROBING_SHIFT & 7) as usize).copied().unwrap_or(Probing::OnRequest))
-    }
-}
-
 impl DiskReport {
     /// Appends the whole frame.
     pub fn encode(&self, out: &mut impl Out) {
-        self.encode_with(Probing::ByTimer, out);
-    }
-
-    /// Like [`DiskReport::encode`], for a sender that takes part in requests for probes.
-    pub fn encode_with(&self, probing: Probing, out: &mut impl Out) {
-        self.encode_with_candidacy(probing, Candidacy::default(), out);
-    }
-
-    /// Like [`DiskReport::encode_with`], for a sender that has a leader priority.
-    pub fn encode_with_candidacy(&self, probing: Probing, candidacy: Candidacy, out: &mut impl Out) {
-        self.encode_with_flags(probing, candidacy.flags(), out);
-    }
-
-    /// Like [`DiskReport::encode_with`], for a sender that reports its ability to lead.
-    pub fn encode_with_suitability(&self, probing: Probing, suitability: Suitability, out: &mut impl Out) {
-        self.encode_with_flags(probing, suitability.flags(), out);
-    }
-
-    fn encode_with_flags(&self, probing: Probing, other_flags: u64, out: &mut impl Out) {
         let stalled = if self.is_stalled { STALLED } else { 0 };
         let short_of_space = if self.is_short_of_space { SHORT_OF_SPACE } else { 0 };
         let fails_reads = if self.fails_reads { FAILS_READS } else { 0 };
@@ -163,8 +101,9 @@ impl DiskReport {
         let cannot_commit = if self.leader_cannot_commit { LEADER_CANNOT_COMMIT } else { 0 };
         let of_leader = cannot_commit | (self.leader_capacity as u64) << CAPACITY_SHIFT;
         let of_sender = stalled | short_of_space | fails_reads | hung | stopping | awaits_memory;
+        let of_suitability = self.suitability.map_or(0, Suitability::flags);
         frame::write(Kind::DiskReport, PAYLOAD_BYTES, out, |out| {
-            out.put_u64_le(of_sender | of_leader | (probing as u64) << PROBING_SHIFT | other_flags);
+            out.put_u64_le(of_sender | of_leader | (self.probing as u64) << PROBING_SHIFT | of_suitability);
             out.put_u64_le(self.snapshot_max_now.unwrap_or(u64::MAX));
             out.put_u64_le(self.snapshot_max.unwrap_or(u64::MAX));
             let volume = self.volume.unwrap_or_default();
@@ -200,6 +139,13 @@ impl DiskReport {
             snapshot_max_now: Some(snapshot_max_now).filter(|bytes| *bytes != u64::MAX),
             snapshot_max: Some(snapshot_max).filter(|bytes| *bytes != u64::MAX),
             volume: Some(volume).filter(|volume| *volume != MemberVolume::default()),
+            probing: match flags >> PROBING_SHIFT & 7 {
+                2 => Probing::Poll,
+                3 => Probing::Request,
+                4 => Probing::Answer,
+                _ => Probing::None,
+            },
+            suitability: Suitability::of_flags(flags),
         })
     }
 }

@@ -6,9 +6,6 @@ use crate::ids::{Sequence, SessionId, UserId};
 use crate::reply::Reason;
 use crate::transaction::StepResult;
 
-/// The feature level that a node needs to accept forwarded writes.
-pub const FORWARD_LEVEL: u32 = 4;
-
 /// A write that is forwarded to the leader.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Write {

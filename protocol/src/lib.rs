@@ -94,10 +94,15 @@ pub const VERSION_MAX: u16 = 1;
 ///    attaching a key to one needs permission to write its other keys. There are [`roles`] and bcrypt passwords, and
 ///    adjacent permissions add up. Members have names and URLs ([`roster`]). Revisions in the history have a
 ///    [time and an author](timeline).
-/// 8. The features of version 0.5.0. A cluster reaches this level only when it first uses one of them.
+/// 8. Every cluster has this level ([`BASE_LEVEL`]).
 ///    - A login token has [a lifetime](users::UserAction::AddTokenWithTtl).
 ///    - The times of revisions [follow a clock that is set back](timeline::CLOCK_CORRECTION_LEVEL).
 /// 9. [Large transactions](transaction::Transaction::is_large), and the longer values that they write. A cluster reaches
 ///    this level only with the first of them.
 /// 10. Two voters can have a [witness](pair). A cluster reaches this level only when one is set.
 pub const FEATURE_LEVEL: u32 = 10;
+/// The feature level to which a leader raises its cluster before it logs a command. Lower levels occur only in stored
+/// data, and under a leader of version 0.9.0.
+pub const BASE_LEVEL: u32 = 8;
+/// The lowest feature level that a peer must support. Version 0.9.0 is the first to announce it.
+pub const PEER_LEVEL_MIN: u32 = 10;

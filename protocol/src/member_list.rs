@@ -6,7 +6,7 @@
 //! | is a member that answers | itself |
 //! | is a member that dials | itself, the dialled node, the other members and reservations, and its leader again |
 //!
-//! Earlier versions ignore the `incarnation` of a member's first entry, so it carries the [`SenderFlags`]. Use the
+//! The `incarnation` of a member's first entry carries the [`SenderFlags`]. Use the
 //! functions of this module for all of that, instead of the fields.
 
 use std::num::NonZeroU64;
@@ -14,8 +14,6 @@ use std::num::NonZeroU64;
 use crate::format::{Hello, Member};
 use crate::{ClusterId, Incarnation, NodeId};
 
-/// The feature level from which the flags are sent. Before it, a restored member has its mark in their place.
-const FLAGS_LEVEL: u32 = 8;
 const HAS_TOKEN: u64 = 1 << 32;
 const KEEPS_ADDRESS: u64 = 1 << 33;
 
@@ -79,9 +77,9 @@ impl Hello {
         self.initial_members.iter().find(|member| member.id == self.node)
     }
 
-    /// The sender's flags. A founder and a member of an earlier version have none.
+    /// The sender's flags. A founder has none.
     pub fn sender_flags(&self) -> SenderFlags {
-        let has_flags = self.cluster != ClusterId(0) && self.feature_level >= FLAGS_LEVEL;
+        let has_flags = self.cluster != ClusterId(0);
         let flags = self.advertised().filter(|_| has_flags).map_or(0, |sender| sender.incarnation.0);
         SenderFlags {
             token: (flags & HAS_TOKEN != 0).then_some(flags as u32),

@@ -5,8 +5,6 @@ use crate::error::DecodeError;
 use crate::frame::{self, Frame, Out};
 use crate::kind::Kind;
 
-/// The feature level that a node needs to receive a [`MemoryReport`].
-pub const MEMORY_REPORT_LEVEL: u32 = 7;
 const PAYLOAD_BYTES: usize = 40;
 
 /// The capacity of the sending node. All sizes are in bytes.

@@ -14,9 +14,7 @@ pub const APPEND_ENTRIES_HEAD_BYTES: usize = ENVELOPE_HEADER_BYTES + 72;
 /// The width of a digest of the state.
 pub const DIGEST_BITS: u32 = 48;
 
-/// The feature level that a node needs to receive [`Message::Watched`].
-pub const WATCHED_LEVEL: u32 = 3;
-/// The lowest feature level at which nodes honour read leases. Older nodes echo the lease duration but still vote during the read lease.
+/// The feature level that a data directory needs once it has stored the duration of a read lease.
 pub const READ_LEASE_LEVEL: u32 = 4;
 
 /// A peer message together with the fields that all peer messages share.

@@ -10,8 +10,6 @@ pub const PROGRAM_LEVEL: u32 = 4;
 /// The maximum number of instructions in a program.
 pub const INSTRUCTIONS_MAX: usize = 16 * 1024;
 
-/// The feature level that a leader needs to accept a forwarded [`Command::DatedProgram`](crate::command::Command::DatedProgram).
-pub const DATED_LEVEL: u32 = 5;
 /// The bit that marks a time as absolute, in milliseconds since the Unix epoch. A program with such a time is called *dated*.
 pub const UNIX_TIME: u64 = 1 << 63;
 

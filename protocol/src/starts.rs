@@ -6,8 +6,6 @@ use crate::frame::{self, Frame, Out};
 use crate::ids::{ClusterId, Incarnation, NodeId};
 use crate::kind::Kind;
 
-/// The feature level that a node needs to receive a [`StartReport`].
-pub const START_REPORT_LEVEL: u32 = 5;
 const PAYLOAD_BYTES: usize = 40;
 
 /// A report that a leader has accepted a particular run of a member's server process.

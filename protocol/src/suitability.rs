@@ -1,35 +1,32 @@
-//! A member's report on its ability to lead. It travels in the flags of a [`DiskReport`], because earlier versions
-//! refuse any new frame.
+//! A member's report on its ability to lead. It travels in the flags of a [`DiskReport`](crate::disk::DiskReport).
 //!
-//! | bits of the flags | contents | read from version |
-//! |---|---|---|
-//! | 7 | The report is explicit, so the bits 13 to 15 and 32 to 63 are valid. | 0.9.0 |
-//! | 13, 14, 15 | The sender is frozen, is unreachable for clients, has a slow disk. | 0.9.0 |
-//! | 16 to 31 | The [`Candidacy`], in which 255 unreached voters mean that the sender should not lead. | 0.8.0 |
-//! | 32 to 47 | The voters that the sender is not connected to. | 0.9.0 |
-//! | 48 to 63 | The voters that ask the sender for votes. | 0.9.0 |
+//! | bits of the flags | contents |
+//! |---|---|
+//! | 7 | The report has this part. |
+//! | 13, 14, 15 | The sender is frozen, is unreachable for clients, has a slow disk. |
+//! | 16 to 23 | The exclusive or of the sender's priority and the default. |
+//! | 24 to 31 | The number of unconnected voters, or 255 with any of the bits 13 to 15. Receivers ignore it. |
+//! | 32 to 47 | The voters that the sender is not connected to. |
+//! | 48 to 63 | The voters that ask the sender for votes. |
 
-use crate::disk::Candidacy;
-use crate::error::DecodeError;
-use crate::frame::Frame;
+/// The priority of a node without the setting `leader-priority`.
+pub const DEFAULT_PRIORITY: u8 = 50;
 
-const EXPLICIT: u64 = 1 << 7;
+const PRESENT: u64 = 1 << 7;
 const FROZEN: u64 = 1 << 13;
 const UNREACHABLE: u64 = 1 << 14;
 const SLOW_DISK: u64 = 1 << 15;
+const PRIORITY_SHIFT: u32 = 16;
+const SUMMARY_SHIFT: u32 = 24;
 const UNCONNECTED_SHIFT: u32 = 32;
 const CALLING_SHIFT: u32 = 48;
-/// Version 0.8.0 sends this count of unreached voters while it is frozen, and gives no role to a node that does.
-const SHOULD_NOT_LEAD: u8 = u8::MAX;
 
-/// The ability of a [`DiskReport`]'s sender to lead. The default holds for a connection until its first report.
+/// A member's ability to lead. The default is that of a sound member without a priority.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Suitability {
     /// The sender's setting `leader-priority`.
     pub priority: u8,
-    /// The sender would refuse all writes as the leader. Only an [explicit](Suitability::is_explicit) report shows the
-    /// opposite.
+    /// The sender would refuse all writes as the leader.
     pub is_frozen: bool,
     /// The sender does not listen at its client address.
     pub is_unreachable: bool,
@@ -40,18 +37,12 @@ pub struct Suitability {
 }
 
 /// The links of a member with the other voters.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Reach {
-    /// The number of voters that the sender is not connected to. Version 0.8.0 reports it only if priorities are in
-    /// use, and earlier versions never do.
-    Counted(u8),
-    /// The form of an explicit report.
-    Listed {
-        /// The voters that the sender is not connected to.
-        unconnected: VoterSet,
-        /// The voters that have lately asked the sender for a PreVote. They run, and have no leader.
-        calling: VoterSet,
-    },
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Reach {
+    /// The voters that the sender is not connected to.
+    pub unconnected: VoterSet,
+    /// The voters that have lately asked the sender for a PreVote. They run, and have no leader.
+    pub calling: VoterSet,
 }
 
 /// A set of voters, by their positions in the sender's newest configuration.
@@ -59,64 +50,35 @@ pub enum Reach {
 pub struct VoterSet(u16);
 
 impl Suitability {
-    /// An explicit report of a sound node, whose other fields the caller may then set.
-    pub fn new(priority: u8, reach: Reach) -> Self {
-        Self { priority, is_frozen: false, is_unreachable: false, has_slow_disk: false, reach }
-    }
-
-    /// Whether the sender has stated every field. Versions before 0.9.0 are silent about most faults.
-    pub fn is_explicit(&self) -> bool {
-        matches!(self.reach, Reach::Listed { .. })
-    }
-
-    /// Decodes this part of a frame whose kind number is [`DiskReport::NUMBER`].
-    pub fn decode(frame: &Frame<'_>) -> Result<Self, DecodeError> {
-        let Candidacy { priority, unreached } = Candidacy::decode(frame)?;
-        let flags = frame.fields_of(crate::Kind::DiskReport)?.u64("flags")?;
-        if flags & EXPLICIT == 0 {
-            let is_frozen = unreached == SHOULD_NOT_LEAD;
-            return Ok(Self {
-                is_frozen,
-                ..Self::new(priority, Reach::Counted(if is_frozen { 0 } else { unreached }))
-            });
-        }
+    pub(crate) fn of_flags(flags: u64) -> Option<Self> {
         let unconnected = VoterSet((flags >> UNCONNECTED_SHIFT) as u16);
         let calling = VoterSet((flags >> CALLING_SHIFT) as u16);
-        Ok(Self {
-            priority,
+        (flags & PRESENT != 0).then_some(Self {
+            priority: (flags >> PRIORITY_SHIFT) as u8 ^ DEFAULT_PRIORITY,
             is_frozen: flags & FROZEN != 0,
             is_unreachable: flags & UNREACHABLE != 0,
             has_slow_disk: flags & SLOW_DISK != 0,
-            reach: Reach::Listed { unconnected, calling },
+            reach: Reach { unconnected, calling },
         })
     }
 
     pub(crate) fn flags(self) -> u64 {
-        let should_not_lead = self.is_frozen || self.is_unreachable || self.has_slow_disk;
-        let unreached = if should_not_lead { SHOULD_NOT_LEAD } else { self.reach.unconnected_count() };
-        let candidacy = Candidacy { priority: self.priority, unreached }.flags();
-        let Reach::Listed { unconnected, calling } = self.reach else { return candidacy };
+        let Reach { unconnected, calling } = self.reach;
         let frozen = if self.is_frozen { FROZEN } else { 0 };
         let unreachable = if self.is_unreachable { UNREACHABLE } else { 0 };
         let slow_disk = if self.has_slow_disk { SLOW_DISK } else { 0 };
+        let faults = frozen | unreachable | slow_disk;
+        let summary = if faults == 0 { unconnected.0.count_ones().into() } else { u64::from(u8::MAX) };
+        let priority = u64::from(self.priority ^ DEFAULT_PRIORITY);
         let voters = u64::from(unconnected.0) << UNCONNECTED_SHIFT | u64::from(calling.0) << CALLING_SHIFT;
-        candidacy | EXPLICIT | frozen | unreachable | slow_disk | voters
+        PRESENT | faults | priority << PRIORITY_SHIFT | summary << SUMMARY_SHIFT | voters
     }
 }
 
 impl Default for Suitability {
     fn default() -> Self {
-        Self::new(Candidacy::DEFAULT_PRIORITY, Reach::Counted(0))
-    }
-}
-
-impl Reach {
-    /// The number of voters that the sender is not connected to.
-    pub fn unconnected_count(self) -> u8 {
-        match self {
-            Reach::Counted(count) => count,
-            Reach::Listed { unconnected, .. } => unconnected.0.count_ones() as u8,
-        }
+        let reach = Reach::default();
+        Self { priority: DEFAULT_PRIORITY, is_frozen: false, is_unreachable: false, has_slow_disk: false, reach }
     }
 }
 

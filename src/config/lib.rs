@@ -38,8 +38,8 @@ use base::time::Span;
 use engine::audit::LogKeys;
 use notation::{conflict, plain};
 pub use notation::{Millis, Peers, Size};
-use protocol::disk::Candidacy;
 use protocol::format::Member;
+use protocol::suitability::DEFAULT_PRIORITY;
 use protocol::NodeId;
 
 pub use commands::{run, ConfigCommand};
@@ -182,7 +182,7 @@ fn check(typed: &MergedSettings) -> Result<Config, ConfigError> {
     let redis = ports.redis(&mut warnings)?;
     let listen_etcd = ports.etcd(&mut warnings)?;
     let progress = settings.etcd_progress_interval.unwrap_or(Millis(front::etcd::limits::PROGRESS_INTERVAL_MS));
-    let priority = settings.leader_priority.unwrap_or(Candidacy::DEFAULT_PRIORITY.into());
+    let priority = settings.leader_priority.unwrap_or(DEFAULT_PRIORITY.into());
     let bcrypt_cost = settings.bcrypt_cost.unwrap_or(front::etcd::limits::BCRYPT_COST);
     let operations = settings.etcd_operations_max.unwrap_or(front::etcd::limits::OPERATIONS_MAX as u32);
     let request = settings.etcd_request_bytes_max.unwrap_or(Size(limits::ETCD_REQUEST_BYTES.default));

@@ -62,8 +62,6 @@ pub enum WitnessRefusal {
     NotLeader,
     /// Another change of the witness, or another trial, is in progress.
     Busy,
-    /// This member's version cannot store a witness.
-    OldVersion(u32),
     /// The leader has `cluster-level = hold`.
     LevelHeld,
     /// The configuration would not fit the header of a snapshot.

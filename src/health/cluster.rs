@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use protocol::disk::Candidacy;
 use protocol::log_fetch::LogFetch;
 use protocol::reply::{MemberStatus, NodeStatus, Role};
+use protocol::suitability::DEFAULT_PRIORITY;
 
 use crate::advice::Advice;
 use crate::finding::named;
@@ -76,7 +76,7 @@ impl Node {
     /// The node's leader priority, if it answers.
     pub fn leader_priority(&self) -> Option<u64> {
         let counter = self.status.as_ref()?.counters.iter().find(|(name, _)| name == PRIORITY_COUNTER);
-        Some(counter.map_or(Candidacy::DEFAULT_PRIORITY.into(), |(_, priority)| *priority))
+        Some(counter.map_or(DEFAULT_PRIORITY.into(), |(_, priority)| *priority))
     }
 
     /// Whether the node answers and belongs to a cluster.

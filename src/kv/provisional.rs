@@ -19,8 +19,6 @@ use protocol::{Chain, ClusterId, EntryId, Index, LogTime, Position};
 use super::snapshot::fold;
 use crate::limits::RESTORE_REVISIONS_PER_MS;
 
-/// The lowest feature level at which the initial members accept a randomly chosen cluster id.
-pub const DRAWN_ID_LEVEL: u32 = 5;
 const TICK_MS: u64 = 10;
 /// Width of the tick count in a cluster id. With ticks of 10 ms, this covers 87 years.
 const TICK_BITS: u32 = 38;

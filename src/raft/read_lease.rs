@@ -90,10 +90,8 @@ impl Raft {
 
     /// Stores the read lease's duration in the hard state. A follower takes part in read leases only once that value is durable. Does nothing
     /// during a campaign, because a candidate's hard state must be fully synced when it wins.
-    pub fn store_lease_span(&mut self) {
-        if matches!(self.role, Role::Follower(_) | Role::Leader(_)) {
-            self.hard_state.lease_span_us = self.hard_state.lease_span_us.max(self.lease_span().as_micros());
-        }
+    pub(super) fn store_lease_span(&mut self) {
+        self.hard_state.lease_span_us = self.hard_state.lease_span_us.max(self.lease_span().as_micros());
     }
 
     /// Whether this node is the leader and has given up the read lease for the rest of its term (C-39).

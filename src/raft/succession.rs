@@ -23,7 +23,7 @@
 use std::cmp::Reverse;
 
 use base::sabotage;
-use base::time::{Span, Time};
+use base::time::Time;
 use protocol::format::Member;
 use protocol::suitability::{Reach, Suitability, VoterSet};
 use protocol::NodeId;
@@ -31,7 +31,6 @@ use protocol::NodeId;
 use super::fitness::{Disk, Fitness};
 use super::progress::Progress;
 use super::{Raft, Role};
-use crate::limits;
 
 const _: () = assert!(base::limits::MEMBERS_MAX <= VoterSet::CAPACITY);
 
@@ -40,8 +39,6 @@ const CALLING_TIMEOUTS: u64 = 4;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Succession {
-    /// The reports of this node and of the connected members.
-    reports: Vec<(NodeId, Suitability)>,
     /// When each voter last asked this node for a PreVote.
     callers: Vec<(NodeId, Time)>,
 }
@@ -76,7 +73,7 @@ pub enum Obstacle {
     Impaired,
     Unreachable,
     Slow(Slowness),
-    /// The voter would cut off a running one, which is named unless the voter's version only counts them.
+    /// The voter would cut off a running one, which is named unless the voter has not reported yet.
     CutLink(Option<NodeId>),
 }
 
@@ -105,22 +102,19 @@ struct Service {
 type Rank = (Service, Reverse<u8>);
 
 impl Raft {
-    /// Sets the reports of this node and of the members that are connected to it.
-    pub fn set_suitabilities(&mut self, reports: impl IntoIterator<Item = (NodeId, Suitability)>) {
-        self.succession.reports.clear();
-        self.succession.reports.extend(reports);
+    /// The report of this node or of a connected member, or the default before its first one.
+    pub fn suitability_of(&self, member: NodeId) -> Suitability {
+        self.reported_suitability(member).unwrap_or_default()
     }
 
-    /// The report of this node or of a connected member.
-    pub fn suitability_of(&self, member: NodeId) -> Suitability {
-        let found = self.succession.reports.iter().find(|(id, _)| *id == member);
-        found.map(|(_, report)| *report).unwrap_or_default()
+    fn reported_suitability(&self, member: NodeId) -> Option<Suitability> {
+        self.report_of(member)?.suitability
     }
 
     /// This node's links with the other voters, for its report. Raft's own `links` would not do: they lack a peer that
     /// has connected before the cluster formed until it sends something, which one follower never does to another.
     pub fn reach(&self, now: Time, is_connected: impl Fn(&Member) -> bool) -> Reach {
-        Reach::Listed {
+        Reach {
             unconnected: self.voters_where(|voter| voter.id != self.settings.id && !is_connected(voter)),
             calling: self.voters_where(|voter| is_connected(voter) && self.has_called(now, voter.id)),
         }
@@ -213,27 +207,16 @@ impl Raft {
         }
         let Fitness { disk, .. } = self.fitness(now, peer.id)?;
         let slowness = sabotage!(SlownessIgnored, self.slowness(now, peer, &report), None);
-        let service = match report.reach {
-            Reach::Listed { .. } => Service {
+        let service = match self.reported_suitability(peer.id) {
+            Some(_) => Service {
                 may_be_across_freeze: false,
                 is_unreachable: report.is_unreachable,
                 disk,
                 slowness,
                 cut_off: self.cut_off_by(now, peer.id).count(),
             },
-            // An earlier version is silent about these faults, so it is taken to share those of the leader.
-            Reach::Counted(unconnected) => {
-                let (own, _) = self.own_rank(now);
-                let own_reach = self.suitability_of(self.settings.id).reach;
-                let fewer_links = unconnected.saturating_sub(own_reach.unconnected_count());
-                Service {
-                    may_be_across_freeze: self.is_frozen && !report.is_frozen,
-                    disk,
-                    slowness,
-                    cut_off: own.cut_off + usize::from(fewer_links),
-                    ..own
-                }
-            }
+            // A voter that has not reported yet is taken to share the leader's faults.
+            None => Service { may_be_across_freeze: self.is_frozen, disk, slowness, ..self.own_rank(now).0 },
         };
         Some((service, Reverse(report.priority)))
     }
@@ -269,9 +252,7 @@ impl Raft {
 
     fn slowness(&self, now: Time, peer: &Progress, report: &Suitability) -> Option<Slowness> {
         let timeout = self.settings.tuning.election_timeout_min;
-        // The time in a reply may be old, so it counts only for a version that does not judge its own disk.
-        let had_slow_sync = !report.is_explicit() && peer.sync_time >= Span::millis(limits::SLOW_MS);
-        if report.has_slow_disk || had_slow_sync {
+        if report.has_slow_disk {
             Some(Slowness::Disk)
         } else if peer.pauses.would_delay(self.settings.tuning.heartbeat) {
             Some(Slowness::Pauses)
@@ -283,11 +264,9 @@ impl Raft {
     /// The voters that are known to run, and that `candidate` would not reach as the leader. An open connection
     /// proves little, because a hung node keeps it. A voter that this leader does not hear must therefore be calling.
     fn cut_off_by(&self, now: Time, candidate: NodeId) -> impl Iterator<Item = NodeId> + '_ {
-        let lists_of = |member| match self.suitability_of(member).reach {
-            Reach::Listed { unconnected, calling } if member != self.settings.id => (unconnected, calling),
-            _ => Default::default(),
-        };
-        let (unconnected, calling) = lists_of(candidate);
+        let reach_of =
+            |member| if member == self.settings.id { Reach::default() } else { self.suitability_of(member).reach };
+        let Reach { unconnected, calling } = reach_of(candidate);
         let is_cut_off = move |position, voter| {
             // This leader serves the voter, so the candidate cuts it off if it has no connection with it.
             if voter == self.settings.id || self.is_in_contact(now, voter) {
@@ -298,7 +277,7 @@ impl Raft {
                 return false;
             }
             // This leader does not hear the voter. It runs if it calls any peer, and only that peer reaches it.
-            let is_running = self.voting_peers().any(|peer| lists_of(peer.id).1.contains(position));
+            let is_running = self.voting_peers().any(|peer| reach_of(peer.id).calling.contains(position));
             sabotage!(SilenceIsCutLink, is_running && !calling.contains(position), candidate == self.settings.id)
         };
         let voters = self.configuration().voters.iter().map(|voter| voter.id).enumerate();
@@ -313,8 +292,7 @@ impl Raft {
     }
 
     fn is_thawed(&self, member: NodeId) -> bool {
-        let report = self.suitability_of(member);
-        report.is_explicit() && !report.is_frozen
+        self.reported_suitability(member).is_some_and(|report| !report.is_frozen)
     }
 
     fn voters_where(&self, is_in: impl Fn(&Member) -> bool) -> VoterSet {

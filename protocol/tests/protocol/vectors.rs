@@ -155,26 +155,20 @@ fn the_report_of_a_disk_is_encoded_as_committed() {
 }
 
 #[test]
-fn the_ability_to_lead_is_encoded_as_committed_and_leaves_the_disk_report_alone_c313() {
-    use raftkv_protocol::disk::{Candidacy, DiskReport, Probing};
+fn the_ability_to_lead_is_encoded_as_committed_c313() {
+    use raftkv_protocol::disk::{DiskReport, Probing};
     use raftkv_protocol::suitability::{Reach, Suitability, VoterSet};
-    let reach = Reach::Listed { unconnected: VoterSet::from_iter([0, 15]), calling: VoterSet::from_iter([2]) };
-    let sound = Suitability::new(90, reach);
+    let reach = Reach { unconnected: VoterSet::from_iter([0, 15]), calling: VoterSet::from_iter([2]) };
+    let sound = Suitability { priority: 90, reach, ..Suitability::default() };
     let faults: [fn(&mut Suitability); 4] =
         [|_| {}, |it| it.is_frozen = true, |it| it.is_unreachable = true, |it| it.has_slow_disk = true];
     let encoded = faults.map(|fault| {
         let mut suitability = sound;
         fault(&mut suitability);
         let mut bytes = Vec::new();
-        DiskReport::default().encode_with_suitability(Probing::Answer, suitability, &mut bytes);
-        let (frame, _) = split(&bytes, 100).unwrap().unwrap();
-        assert_eq!(Suitability::decode(&frame), Ok(suitability));
-        assert_eq!(
-            (DiskReport::decode(&frame), Probing::decode(&frame)),
-            (Ok(DiskReport::default()), Ok(Probing::Answer))
-        );
-        let unreached = if suitability == sound { 2 } else { 255 };
-        assert_eq!(Candidacy::decode(&frame), Ok(Candidacy { priority: 90, unreached }), "as 0.8.0 reads it");
+        let report = DiskReport { probing: Probing::Answer, suitability: Some(suitability), ..DiskReport::default() };
+        report.encode(&mut bytes);
+        assert_eq!(DiskReport::decode(&split(&bytes, 100).unwrap().unwrap().0), Ok(report));
         bytes
     });
     let [bytes, ..] = encoded;

@@ -9,8 +9,6 @@ use crate::replica::{self, Replica};
 
 /// Precedes the sender's cluster id at the end of a refusal's text, because a refusal has no field for it.
 const SENT_BY_CLUSTER: &str = ". Refused by cluster ";
-/// The feature level from which nodes send and remove that addition.
-const SENT_BY_CLUSTER_LEVEL: u32 = 8;
 
 /// Answers the HELLO of a node that has connected to this node (C-17).
 pub fn greet_node(hello: &Hello, replica: &Replica) -> Result<Hello, Refusal> {
@@ -50,7 +48,7 @@ pub fn refused_as(refusal: &replica::Refusal, hello: &Hello) -> Refusal {
 pub fn with_cluster(refusal: &Refusal, hello: &Hello, replica: &Replica) -> Refusal {
     let mut refusal = refusal.clone();
     let is_empty_node = hello.purpose == Purpose::Peer && hello.cluster == ClusterId(0);
-    if is_empty_node && hello.feature_level >= SENT_BY_CLUSTER_LEVEL {
+    if is_empty_node {
         // No node is meant for a cluster that was formed by mistake (C-40).
         let ours = if replica.published().is_second_cluster() { ClusterId(0) } else { replica.hello().cluster };
         refusal.text = format!("{}{SENT_BY_CLUSTER}{:016x}", refusal.text, ours.0);
@@ -58,7 +56,7 @@ pub fn with_cluster(refusal: &Refusal, hello: &Hello, replica: &Replica) -> Refu
     refusal
 }
 
-/// The cluster of the node that has answered, unless its version does not say. Removes what [`with_cluster`] appends.
+/// The cluster of the node that has answered, if it says so. Removes what [`with_cluster`] appends.
 pub fn take_cluster(answer: &mut HelloReply) -> Option<ClusterId> {
     match answer {
         HelloReply::Accepted(hello) => Some(hello.cluster),

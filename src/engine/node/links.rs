@@ -360,8 +360,7 @@ impl<K: Copy + Ord> Links<K> {
             Target::Recorded(node) => return (None, self.recorded_answered(now, node, &answer)),
             Target::Node(_) | Target::Join(_) => {}
         }
-        if let Some(route) = self.route(asked) {
-            let cluster = take_cluster(&mut answer);
+        if let (Some(route), Some(cluster)) = (self.route(asked), take_cluster(&mut answer)) {
             replica.step(now, Input::ClusterAnswered { cluster, address: route.dial.resolved_address().to_owned() });
         }
         let hello = match answer {

@@ -64,7 +64,7 @@ impl Replica {
 
     /// Applies the setting `leader-priority`.
     pub fn set_leader_priority(&mut self, priority: u8) {
-        self.local.disks.suitabilities_mut().set_priority(priority);
+        self.local.disks.suitability_mut().set_priority(priority);
         self.local.witness.set_priority(priority);
     }
 
@@ -97,12 +97,7 @@ impl Replica {
 
     /// Sets whether this node listens at its client address. One that does not should not lead (C-313).
     pub fn set_reachable(&mut self, is_reachable: bool) {
-        self.local.disks.suitabilities_mut().set_reachable(is_reachable);
-    }
-
-    /// Makes this node raise the feature level to the automatic one without a request that needs it.
-    pub fn want_newest_level(&mut self) {
-        self.local.rules.want_newest_level();
+        self.local.disks.suitability_mut().set_reachable(is_reachable);
     }
 
     /// Applies the setting `reads`, which may change at any time. The node still keeps any promise to withhold its vote
@@ -129,11 +124,10 @@ impl Replica {
         self.local.chores.note_change();
     }
 
-    /// Prepares the cluster for this node's etcd port, which needs history and the rules of the newest feature level.
+    /// Prepares the cluster for this node's etcd port, which needs history.
     pub fn serve_etcd(&mut self) {
         self.local.trimming.want_history();
         self.local.chores.note_change();
-        self.want_newest_level();
     }
 
     pub fn set_process_memory(&mut self, process: ProcessMemory) {

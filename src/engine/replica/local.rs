@@ -138,10 +138,7 @@ impl Local {
         match message {
             Control::Start(report) => stale_disks::start_reported(from, report, raft, formation, published, effects),
             Control::Memory(report) => self.memory.reported(from, report, formation),
-            Control::Disk(report, probing, suitability) => {
-                self.disks.suitabilities_mut().reported(from, suitability);
-                self.disks.reported(now, from, report, probing, effects);
-            }
+            Control::Disk(report) => self.disks.reported(now, from, report, effects),
             // A node without a cluster is in no pair, and a member has routed the report elsewhere.
             Control::Pair(_) => {}
             Control::Member(message) if message.cluster != formation.cluster() => published.count_refused_message(),
@@ -154,10 +151,10 @@ impl Local {
         self.relay.connected(hello.node);
         self.formation.admit(hello).inspect_err(|_| self.effects.disconnect.push(hello.node))?;
         self.formation.connected(now, hello);
-        self.memory.connected(hello.node, &self.formation);
+        self.memory.connected();
         self.rules.clock_mut().want_offset_logged();
         self.names_changed = true;
-        self.disks.connected(hello.node, &self.formation, &mut self.effects);
+        self.disks.connected(hello.node, &mut self.effects);
         Ok(())
     }
 

@@ -74,8 +74,7 @@ impl Service {
         self.overdue.gathered.push(Read { removes_overdue: false, ..read });
     }
 
-    /// Removes the expired keys that this iteration's reads have found, by submitting transactions that only test those keys. This form avoids
-    /// raising the feature level. A leader that runs an older version refuses such transactions.
+    /// Removes the expired keys that this iteration's reads have found, by submitting transactions that only test those keys.
     pub(super) fn remove_overdue(&mut self) {
         if self.overdue.keys.is_empty() {
             return;

@@ -200,9 +200,7 @@ fn not_executed(out: &mut Vec<u8>, request: RequestId, reason: Reason, leader: O
         Reason::Deadline => "the deadline passed before the request could begin",
         Reason::Overload => "too many requests are waiting",
         Reason::Stopping => "the server is stopping",
-        Reason::Version => {
-            "this needs a higher feature level: upgrade all members, and set `cluster-level = auto` where it is `hold`"
-        }
+        Reason::Version => "this needs a higher feature level: set `cluster-level = auto` where it is `hold`",
         Reason::NoSpace => "the disk, the memory or state-bytes-max allows no more data; keys can still be removed",
         Reason::Frozen => "the cluster is frozen for a move back to etcd, and accepts no changes",
         Reason::RemovalTooLarge => {
@@ -249,7 +247,6 @@ fn leader_transfer(out: &mut Vec<u8>, request: RequestId, result: Result<NodeId,
         Err(NotLed::AcrossFreeze) => {
             "only some members are frozen, so the leader chooses no successor: run `raftkv move cancel`, or name a member"
         }
-        Err(NotLed::OldVersion) => "the member's version does not support leadership transfer: upgrade it first",
         Err(NotLed::Busy) => "another leadership transfer is in progress",
         Err(NotLed::TooSlow) => {
             let text = "the member did not take over in time; it may still become the leader";
@@ -282,12 +279,6 @@ fn member_change(out: &mut Vec<u8>, request: RequestId, result: Result<(), NotCh
         }
         Err(NotChanged::Removed) => "this data directory was removed from the cluster: give the node a new data directory",
         Err(NotChanged::OtherDisk) => "the node now has a different data directory: check the member list and try again",
-        Err(NotChanged::OldVersion(node)) => {
-            why = format!(
-                "node {node} runs a version that does not support membership changes: upgrade it first"
-            );
-            &why
-        }
         Err(NotChanged::Frozen) => "a frozen cluster admits no member or data directory: run `raftkv move cancel` first",
         Err(NotChanged::LevelHeld) => {
             "the leader has `cluster-level = hold`, and older versions would refuse the data after this change: set it to `auto`"

@@ -21,7 +21,7 @@ mod planner;
 pub use admission::{Admission, Fit, Need};
 pub use defragmentation::Moves;
 pub use lending::Offer;
-pub use members::{is_clearly_less, smallest, Reported};
+pub use members::{is_clearly_less, smallest};
 pub use planner::{allowed_history, free_for_history, Entries, Plan, Planner, Readings};
 
 #[cfg(test)]

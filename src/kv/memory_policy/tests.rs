@@ -248,16 +248,11 @@ fn only_measured_reports_are_corrected_c98() {
         is_disk_short: false,
     };
     let own = report(512, 360, 370);
-    // The report, whether it is measured, whether its member is connected, and the limit of the cluster's keys.
-    let table = [
-        ("a small member is down", report(128, 67, 70), false, false, 70),
-        ("an idle small member will be busy", report(128, 80, 92), true, true, 68),
-        ("a member has large buffers", report(512, 384, 30), true, true, 30),
-        ("its buffers end with its process", report(512, 384, 30), true, false, 370),
-        ("a member cannot hold the keys", report(16, 8, 8), false, true, 370),
-    ];
-    for (counterexample, report, is_measured, is_connected, expected) in table {
-        let members = std::iter::once(Reported { report, is_measured, is_connected });
+    // The member's report, and the limit of the cluster's keys.
+    let table =
+        [("a member is small", report(128, 67, 70), 70), ("a member cannot hold the keys", report(16, 8, 8), 370)];
+    for (counterexample, report, expected) in table {
+        let members = std::iter::once(report);
         assert_eq!(smallest(own, members, &store(20, 0, 0).store).keys / MIB, expected, "{counterexample}");
     }
 }

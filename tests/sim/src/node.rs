@@ -201,7 +201,6 @@ impl Node {
             locals.push(Box::new(RedisClient::new(own("redis"))));
         }
         if profile.etcd {
-            replica.want_newest_level();
             locals.push(Box::new(EtcdClient::new(own("etcd"), profile.large_requests)));
         }
         self.process = Some(Process {

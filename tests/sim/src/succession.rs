@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 
 use base::time::{Span, Time};
-use protocol::disk::Candidacy;
 use protocol::message::Capacity;
+use protocol::suitability::DEFAULT_PRIORITY;
 use raft::Raft;
 
 use crate::oracle::violated;
@@ -208,8 +208,7 @@ impl World {
         for id in 0..self.profile.nodes {
             let Some(process) = &mut self.nodes[id as usize].process else { continue };
             let replica = &mut process.replica;
-            replica
-                .set_leader_priority(Candidacy::DEFAULT_PRIORITY + u8::from(trouble.preferred(troubled) == Some(id)));
+            replica.set_leader_priority(DEFAULT_PRIORITY + u8::from(trouble.preferred(troubled) == Some(id)));
             replica.set_reachable(match trouble {
                 Trouble::Unreachable => id != subject,
                 Trouble::LeaderUnreachable => Some(id) != leader,

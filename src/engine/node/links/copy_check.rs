@@ -47,7 +47,7 @@ enum State {
 /// The result of a probe.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Probed {
-    /// A process with the member's disk id answered. [`Start`] identifies the process, and is missing if it runs an older version.
+    /// A process with the member's disk id answered. [`Start`] identifies the process, unless its start history is empty.
     Answered(Option<Start>, Progress),
     /// The address refuses connections, or the node there has a different disk id.
     Vacant,

@@ -11,7 +11,6 @@ use base::time::Time;
 use bytes::Bytes;
 use kv::limits::CLOCK_JUMP_SECONDS_MIN;
 use protocol::command::Command;
-use protocol::timeline::{CLOCK_CORRECTION_LEVEL, STAMPS_LEVEL};
 use protocol::{Entry, EntryHeader, LogTime, Sequence, Term};
 use raft::Proposal;
 
@@ -31,8 +30,8 @@ pub struct Clock {
     is_wanted: bool,
     /// The term in which this node has logged an offset that the state machine adopts.
     adopted_in: Option<Term>,
-    /// The time, term and feature level at which the offset was last found right. A batch needs only one check.
-    checked: (Time, Term, u32),
+    /// The time and term at which the offset was last found right. A batch needs only one check.
+    checked: (Time, Term),
 }
 
 impl Clock {
@@ -93,19 +92,17 @@ impl Appender<'_> {
     /// needed but not possible now.
     #[inline]
     pub fn log_time_if_wrong(&mut self, now: Time) -> bool {
-        let moment = (now, self.raft.term(), self.raft.configuration().level);
+        let moment = (now, self.raft.term());
         moment == self.rules.clock.checked || self.check_time(moment)
     }
 
     #[inline(never)]
-    fn check_time(&mut self, moment @ (now, term, level): (Time, Term, u32)) -> bool {
+    fn check_time(&mut self, moment @ (now, term): (Time, Term)) -> bool {
         let Some(log_time) = self.raft.log_time(now) else { return true };
-        // A restored state has its level before the log has it.
-        let is_needed = level.max(self.store.level()) >= STAMPS_LEVEL;
         // The log may end with an earlier leader's offset that is not applied yet, so each leader logs its own.
         let is_right = self.rules.clock.adopted_in == Some(term)
             && self.rules.clock.by_logged_offset(now, term, log_time).is_some();
-        if is_needed && !is_right {
+        if !is_right {
             if !self.append_time_entry(now) {
                 return false;
             }
@@ -125,24 +122,8 @@ impl Appender<'_> {
             return false;
         }
         let last = self.raft.last();
-        if self.raft.configuration().level < self.level_for_time(now) {
-            // The time may have been logged while the level could not be raised.
-            self.rules.clock.adopted_in = None;
-        }
         self.log_time_if_wrong(now);
         self.raft.last() != last
-    }
-
-    /// Leader only: the level that an entry with the time should have, so that a large set-back is recorded. Logging
-    /// the time must not fail for it, so it is 0 if the level is held or a member may be older.
-    pub fn level_for_time(&self, now: Time) -> u32 {
-        let is_wanted =
-            self.is_history_ahead(now) && !self.rules.is_level_held && self.all_support(CLOCK_CORRECTION_LEVEL);
-        if is_wanted {
-            CLOCK_CORRECTION_LEVEL
-        } else {
-            0
-        }
     }
 
     /// Converts the Unix times of a [`Command::DatedProgram`], after logging the offset by which it does so.

@@ -9,7 +9,7 @@ use protocol::configuration::RECORDED_LEVEL;
 use protocol::{EntryId, EntryKind, Index, LogTime, Sequence};
 use raft::{Proposal, Raft};
 
-use super::{Appender, LogRules, Raised};
+use super::{Appender, LogRules};
 use crate::limits;
 
 /// The number of leases that [`allowed_silence_ms`] examines. With more, their renewals log the time often anyway.
@@ -89,8 +89,7 @@ impl Appender<'_> {
     /// not possible now.
     pub fn append_time_entry(&mut self, now: Time) -> bool {
         let command = Command::RemoveEnded;
-        let level = command.level().max(self.level_for_time(now));
-        if !matches!(self.raise_level(now, level), Ok(Raised::Recorded)) {
+        if !self.ensure_base_level(now) {
             return false;
         }
         let mut body = Vec::with_capacity(command.encoded_len());

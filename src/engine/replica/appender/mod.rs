@@ -18,15 +18,12 @@ use self::expiry::ExpirySchedule;
 use super::formation::Formation;
 
 pub use self::clock::as_of;
-pub use self::feature_level::Raised;
 
 /// The rules for raising the feature level and for logging the time.
 #[derive(Debug, Default)]
 pub struct LogRules {
-    /// The operator has forbidden raising the feature level (`cluster-level = hold`).
+    /// The operator has forbidden the feature levels above the base (`cluster-level = hold`).
     is_level_held: bool,
-    /// As the leader, this node raises the feature level as soon as all members support it.
-    is_newest_level_wanted: bool,
     clock: Clock,
     expiry: ExpirySchedule,
 }
@@ -47,14 +44,6 @@ impl LogRules {
 
     pub fn set_level_held(&mut self, is_held: bool) {
         self.is_level_held = is_held;
-    }
-
-    pub fn is_level_held(&self) -> bool {
-        self.is_level_held
-    }
-
-    pub fn want_newest_level(&mut self) {
-        self.is_newest_level_wanted = true;
     }
 
     pub fn clock(&self) -> &Clock {

@@ -9,14 +9,14 @@
 
 mod probes;
 mod slow_syncs;
-mod suitabilities;
+mod suitability;
 mod volumes;
 
 use std::collections::{BTreeMap, VecDeque};
 
 use base::sabotage;
 use base::time::{Span, Time};
-use protocol::disk::{DiskReport, MemberVolume, Probing, DISK_REPORT_LEVEL};
+use protocol::disk::{DiskReport, MemberVolume, Probing};
 use protocol::format::Member;
 use protocol::message::Capacity;
 use protocol::{Index, NodeId};
@@ -24,7 +24,7 @@ use raft::{lacks_space, Append, AppendSequence, Raft};
 
 use self::probes::DiskProbes;
 use self::slow_syncs::SlowSyncs;
-pub use self::suitabilities::Suitabilities;
+pub use self::suitability::OwnSuitability;
 use self::volumes::{Present, Volumes};
 use super::formation::Formation;
 use super::memory::OwnCapacity;
@@ -78,7 +78,7 @@ pub struct Disks {
     condition: Condition,
     probes: DiskProbes,
     volumes: Volumes,
-    suitabilities: Suitabilities,
+    suitability: OwnSuitability,
 }
 
 impl Disks {
@@ -101,7 +101,7 @@ impl Disks {
             condition: Condition::default(),
             probes: DiskProbes::new(now),
             volumes: Volumes::default(),
-            suitabilities: Suitabilities::new(),
+            suitability: OwnSuitability::default(),
         }
     }
 
@@ -137,7 +137,7 @@ impl Disks {
     pub fn disconnected(&mut self, node: NodeId) {
         self.received.remove(&node);
         self.probes.disconnected(node);
-        self.suitabilities.disconnected(node);
+        self.suitability.note_disconnection();
         self.next_review = Time(0);
     }
 
@@ -214,7 +214,7 @@ impl Disks {
     }
 
     /// Judges this node's disk, and probes it if that is due. Called once per batch of inputs.
-    pub fn judge(&mut self, now: Time, state: OwnState<'_>, raft: &mut Raft) -> DiskReport {
+    pub fn judge(&mut self, now: Time, state: OwnState<'_>, raft: &mut Raft, formation: &Formation) -> DiskReport {
         let OwnState { applied, do_entries_wait, is_stopping, capacity, space } = state;
         if raft.waiting_since().is_none() && now >= self.next_probe() {
             raft.probe_disk();
@@ -236,22 +236,15 @@ impl Disks {
             snapshot_max_now: space.snapshot_bytes_max_now,
             snapshot_max: space.snapshot_bytes_max,
             volume: self.passed_on,
+            probing: Probing::None,
+            suitability: Some(self.suitability.judge(now, self.slow_syncs.was_latest_slow(), raft, formation)),
         }
     }
 
     /// Sends this node's report if it has changed. Returns whether [`Disks::review_members`] is due.
-    pub fn report(
-        &mut self,
-        now: Time,
-        own: DiskReport,
-        raft: &Raft,
-        formation: &Formation,
-        effects: &mut Effects,
-    ) -> bool {
-        let Disks { condition, next_review, suitabilities, slow_syncs, .. } = self;
-        let has_changed =
-            suitabilities.update(now, slow_syncs.was_latest_slow(), raft, formation) | (own != condition.own);
-        let is_review_due = has_changed || now >= *next_review || !condition.impaired.is_empty();
+    pub fn report(&mut self, now: Time, own: DiskReport, formation: &Formation, effects: &mut Effects) -> bool {
+        let Disks { condition, next_review, slow_syncs, .. } = self;
+        let has_changed = own != condition.own;
         // A stall has its own lines in the server log.
         if !own.is_stalled {
             slow_syncs.warn_if_due(now, effects);
@@ -259,25 +252,21 @@ impl Disks {
         if has_changed {
             log_change(formation.id(), condition.own, own, effects);
             for node in formation.connected_ids() {
-                if formation.supports_level(node, DISK_REPORT_LEVEL) {
-                    effects.send_control(node, Control::Disk(own, Probing::OnRequest, suitabilities.own()));
-                }
+                effects.send_control(node, Control::Disk(own));
             }
         }
-        is_review_due
+        has_changed || now >= *next_review || !condition.impaired.is_empty()
     }
 
     /// Sends this node's report over a new connection. A node without a cluster has none.
-    pub fn connected(&mut self, node: NodeId, formation: &Formation, effects: &mut Effects) {
-        let own = self.condition.own;
-        let suitability = self.suitabilities.own();
-        if (own, suitability) != Default::default() && formation.supports_level(node, DISK_REPORT_LEVEL) {
-            effects.send_control(node, Control::Disk(own, Probing::OnRequest, suitability));
+    pub fn connected(&mut self, node: NodeId, effects: &mut Effects) {
+        if self.condition.own != DiskReport::default() {
+            effects.send_control(node, Control::Disk(self.condition.own));
         }
     }
 
-    pub fn reported(&mut self, now: Time, from: NodeId, report: DiskReport, probing: Probing, effects: &mut Effects) {
-        self.probes.received(now, from, probing);
+    pub fn reported(&mut self, now: Time, from: NodeId, report: DiskReport, effects: &mut Effects) {
+        self.probes.received(now, from, report.probing);
         let before = self.received.insert(from, report).unwrap_or_default();
         if report.is_stopping {
             self.stops.insert(from, now);
@@ -317,7 +306,6 @@ impl Disks {
         self.passed_on = volumes.correction(present).or(smallest);
         let smallest = smallest.map(|volume| volume.node);
         raft.set_reports(now, present.iter().map(|member| (member.node, member.report)));
-        raft.set_suitabilities(self.suitabilities.all(settings.id));
         let is_impaired = |member: &&Present| {
             raft.is_impaired(now, member.node) && !(member.report.is_stalled && sabotage!(StallUnnoticed, false, true))
         };
@@ -356,8 +344,8 @@ impl Disks {
         &self.condition
     }
 
-    pub fn suitabilities_mut(&mut self) -> &mut Suitabilities {
-        &mut self.suitabilities
+    pub fn suitability_mut(&mut self) -> &mut OwnSuitability {
+        &mut self.suitability
     }
 
     pub fn remember_volumes(&mut self, volumes: Vec<MemberVolume>) {

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::mem::take;
 
 use base::time::{Span, Time};
-use protocol::disk::{Probing, DISK_REPORT_LEVEL};
+use protocol::disk::{DiskReport, Probing};
 use protocol::NodeId;
 use raft::Raft;
 
@@ -29,8 +29,6 @@ pub struct DiskProbes {
     held: Vec<Request>,
     /// The nodes whose checks wait for this node's disk. This node may be one of them.
     askers: BTreeSet<NodeId>,
-    /// The peers that answer no request, because their version probes by a timer.
-    by_timer: BTreeSet<NodeId>,
     /// The time of the latest poll at any member.
     polled: Option<Time>,
     next_poll_passed_on: Time,
@@ -53,7 +51,6 @@ impl DiskProbes {
             check: Check::Ended(now),
             held: Vec::new(),
             askers: BTreeSet::new(),
-            by_timer: BTreeSet::new(),
             polled: None,
             next_poll_passed_on: now,
         }
@@ -80,20 +77,15 @@ impl DiskProbes {
 
     pub fn received(&mut self, now: Time, from: NodeId, probing: Probing) {
         match probing {
-            Probing::ByTimer => {
-                self.by_timer.insert(from);
-                self.stop_awaiting(from);
-            }
             Probing::Poll => self.polled = Some(now),
             Probing::Request => _ = self.askers.insert(from),
             Probing::Answer => self.stop_awaiting(from),
-            _ => {}
+            Probing::None => {}
         }
     }
 
     pub fn disconnected(&mut self, node: NodeId) {
         self.askers.remove(&node);
-        self.by_timer.remove(&node);
         self.stop_awaiting(node);
     }
 
@@ -141,14 +133,9 @@ impl Disks {
         formation: &Formation,
         published: &Published,
     ) {
-        let report = |probing| Control::Disk(self.condition.own, probing, self.suitabilities.own());
-        let DiskProbes { check, askers, by_timer, polled, next_poll_passed_on, .. } = &mut self.probes;
-        let takes_requests = |node: &NodeId| {
-            formation.has_member(*node)
-                && formation.supports_level(*node, DISK_REPORT_LEVEL)
-                && !by_timer.contains(node)
-        };
-        let peers = || formation.connected_ids().filter(takes_requests);
+        let report = |probing| Control::Disk(DiskReport { probing, ..self.condition.own });
+        let DiskProbes { check, askers, polled, next_poll_passed_on, .. } = &mut self.probes;
+        let peers = || formation.connected_ids().filter(|node| formation.has_member(*node));
         if published.take_poll() {
             *polled = Some(now);
             if now >= *next_poll_passed_on {
@@ -179,7 +166,7 @@ impl Disks {
                 } else {
                     effects.send_control(
                         asker,
-                        Control::Disk(self.condition.own, Probing::Answer, self.suitabilities.own()),
+                        Control::Disk(DiskReport { probing: Probing::Answer, ..self.condition.own }),
                     );
                 }
             }

@@ -1,26 +1,25 @@
 //! Decides whether a peer may connect, by the HELLO of its call or of its answer (C-17, C-30, C-130). The first row
-//! that fits decides. Ids are compared only after the first five rows, because a node may have only a rank.
+//! that fits decides. Ids are compared only after the first six rows, because a node may have only a rank.
 //!
 //! | has a cluster | refused if | otherwise |
 //! |---|---|---|
+//! | | the peer is older than version 0.9.0 | |
 //! | | this node has no id yet | |
 //! | both | the clusters differ | |
 //! | this node | the peer is known by its URL, and is no member, no former one, and in no member's place | |
 //! | the peer | this node has a place in another cluster, or has none and is claimed | |
 //! | neither | the peer is known by its URL, and joins or has other founders | |
 //! | | the ids are equal, or the peer lacks one of its own runs | |
-//! | this node, or both | the peer was removed, or its version is too old | |
+//! | this node, or both | the peer was removed | |
 //! | this node, or both | the peer is neither a member nor in this cluster | admitted |
 //! | the peer | this node's backup, damaged data or settings lead to another cluster | admitted |
 //! | neither | one of them joins, or they differ in their founders or their backup | admitted |
 
 use base::sabotage;
 use health::{peers_difference, Peer};
-use protocol::configuration::MEMBERS_LEVEL;
 use protocol::format::{Hello, Member};
 use protocol::member_list::BackupMark;
-use protocol::starts::START_REPORT_LEVEL;
-use protocol::ClusterId;
+use protocol::{ClusterId, PEER_LEVEL_MIN};
 
 use super::hello::{is_known_by_url, Caller};
 use super::{Formation, NEW};
@@ -36,9 +35,9 @@ impl Formation {
         let member = self.configuration.member(node);
         let is_member = self.configuration.names(node, incarnation);
         let is_removed = sabotage!(RemovedIsHeard, self.committed.has_removed(node, incarnation), false);
-        let is_too_old = feature_level < self.configuration.level;
         let own_address = || self.own().map(|own| own.peer_address.clone()).unwrap_or_default();
         Err(match (ours != ClusterId(0), theirs != ClusterId(0)) {
+            _ if feature_level < PEER_LEVEL_MIN => Refusal::OldVersion(node),
             _ if !self.has_id() => Refusal::NoId { node, address: own_address() },
             (true, true) if theirs != ours => Refusal::OtherCluster { node, theirs, own, ours },
             (true, false) if is_by_url && !is_member && !is_removed && !self.has_place(node, &peer.address) => {
@@ -59,7 +58,7 @@ impl Formation {
             _ if !is_removed && self.start_records.missing_start(hello).is_some() => Refusal::MissingStart(node),
 
             (true, has_data) if is_removed => {
-                match member.filter(|_| has_data && feature_level >= START_REPORT_LEVEL) {
+                match member.filter(|_| has_data) {
                     // A retired machine whose node id now belongs to another machine must keep its data and stay out.
                     Some(by) if !is_member && by.peer_address == peer.address => {
                         Refusal::Replaced { node, by: by.incarnation }
@@ -67,11 +66,10 @@ impl Formation {
                     _ => Refusal::Removed(node),
                 }
             }
-            (true, has_data) if is_too_old && (has_data || !is_member) => Refusal::OldVersion(node),
             // The peer need not be in this node's configuration, because that may be out of date (C-30).
-            (true, true) if feature_level >= MEMBERS_LEVEL => return Ok(()),
-            (true, _) if sabotage!(IncarnationIgnored, is_member, member.is_some()) => return Ok(()),
-            (true, _) => match member.map(|member| member.incarnation) {
+            (true, true) => return Ok(()),
+            (true, false) if sabotage!(IncarnationIgnored, is_member, member.is_some()) => return Ok(()),
+            (true, false) => match member.map(|member| member.incarnation) {
                 Some(expected) if hello.life.former == expected => Refusal::Recovering(node),
                 _ if peer.is_restored => Refusal::Restored(node),
                 Some(expected) => Refusal::OtherIncarnation { node, theirs: incarnation, expected },

@@ -26,7 +26,7 @@ pub(super) struct Callers {
     /// The latest answer at each address in the settings of an empty node. See [`Input::ClusterAnswered`].
     ///
     /// [`Input::ClusterAnswered`]: crate::replica::Input::ClusterAnswered
-    answers: BTreeMap<String, (Time, Option<ClusterId>)>,
+    answers: BTreeMap<String, (Time, ClusterId)>,
     /// The time by which this process has had its first calls answered, until that has passed.
     first_answers_due: Option<Time>,
     /// Whether a cluster that this node may belong in has called. `Some(false)` if only other clusters have.
@@ -42,7 +42,7 @@ pub(super) struct Callers {
 }
 
 impl Formation {
-    pub(in crate::replica) fn cluster_answered(&mut self, now: Time, cluster: Option<ClusterId>, address: String) {
+    pub(in crate::replica) fn cluster_answered(&mut self, now: Time, cluster: ClusterId, address: String) {
         if self.goes_by_answers() {
             self.callers.expire_answers(now);
             self.callers.answers.insert(address, (now, cluster));
@@ -61,11 +61,11 @@ impl Formation {
         let Hello { node, cluster: theirs, .. } = *hello;
         let own = self.id;
         let answers = || self.callers.answers.iter().map(|(address, (_, cluster))| (address, *cluster));
-        if !self.goes_by_answers() || answers().any(|(_, cluster)| cluster.is_none_or(|it| it == theirs)) {
+        if !self.goes_by_answers() || answers().any(|(_, cluster)| cluster == theirs) {
             return Ok(());
         }
-        match answers().find(|(_, cluster)| *cluster != Some(ClusterId(0))) {
-            Some((address, Some(other))) => {
+        match answers().find(|(_, cluster)| *cluster != ClusterId(0)) {
+            Some((address, other)) => {
                 Err(Refusal::NotInSettings { node, theirs, own, other, address: address.clone() })
             }
             // A member that lists this disk would send its cluster identity at once.
@@ -202,7 +202,7 @@ impl Callers {
 
     /// Whether a member of any cluster has lately called or answered.
     pub(super) fn include_member(&self) -> bool {
-        !self.recent.is_empty() || self.answers.values().any(|(_, cluster)| *cluster != Some(ClusterId(0)))
+        !self.recent.is_empty() || self.answers.values().any(|(_, cluster)| *cluster != ClusterId(0))
     }
 
     pub(super) fn include_cluster_without_token(&self) -> bool {

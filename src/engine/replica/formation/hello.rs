@@ -30,7 +30,7 @@ impl Formation {
         hello
     }
 
-    /// A member's first entry, which advertises its addresses. Older versions ignore them.
+    /// A member's first entry, which advertises its addresses.
     fn own_entry(&self) -> Option<(Member, SenderFlags)> {
         let mut entry = self.own()?.clone();
         let token = self.enrolled.as_ref().and_then(|enrolled| enrolled.record.token).map(|Token(token)| token);

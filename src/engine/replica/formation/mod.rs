@@ -32,7 +32,7 @@ use std::sync::Arc;
 use base::sabotage;
 use base::time::{Span, Time};
 use kv::provisional;
-use protocol::configuration::{Configuration, MEMBERS_LEVEL};
+use protocol::configuration::Configuration;
 use protocol::format::{ClusterIdentity, Hello, Member};
 use protocol::member_list::BackupMark;
 use protocol::message::{Envelope, Message};
@@ -179,7 +179,7 @@ impl Formation {
         let must_leave = |Connection { hello, .. }: &&Connection| {
             // A node that must answer at its address is dialled only while it is not connected.
             let is_unbound = self.must_answer(hello) && !configuration.names(hello.node, hello.incarnation);
-            committed.has_removed(hello.node, hello.incarnation) || hello.feature_level < committed.level || is_unbound
+            committed.has_removed(hello.node, hello.incarnation) || is_unbound
         };
         self.links.values().filter(must_leave).map(|link| link.hello.node).collect()
     }
@@ -431,9 +431,8 @@ impl Formation {
         (hello.incarnation == member.incarnation).then_some(hello.life.starts)
     }
 
-    /// Whether the peer is connected and its version supports this feature level.
-    pub(super) fn supports_level(&self, id: NodeId, level: u32) -> bool {
-        self.links.get(&id).is_some_and(|link| link.hello.feature_level >= level)
+    pub(super) fn is_connected(&self, id: NodeId) -> bool {
+        self.links.contains_key(&id)
     }
 
     /// Each connected node with its disk id.
@@ -497,7 +496,7 @@ impl Formation {
         }
         // The identity lists only the founders. A member sends it to a later node only once that node's admission is
         // committed (C-32).
-        let is_admitted = hello.feature_level >= MEMBERS_LEVEL && hello.cluster == identity.cluster;
+        let is_admitted = hello.cluster == identity.cluster;
         let is_founder = names(identity, self.id, self.incarnation);
         let names_both = is_founder && names(identity, envelope.from, envelope.incarnation);
         if !names_both && !is_admitted {
@@ -529,8 +528,7 @@ impl Formation {
             let incarnation = self.links.get(&member.id).map_or(self.incarnation, |link| link.hello.incarnation);
             Member { incarnation, ..member.clone() }
         });
-        let takes_drawn = self.links.values().all(|link| link.hello.feature_level >= provisional::DRAWN_ID_LEVEL);
-        let cluster = drawn.filter(|_| takes_drawn).unwrap_or(self.cluster_if_formed);
+        let cluster = drawn.unwrap_or(self.cluster_if_formed);
         let identity = ClusterIdentity { cluster, members: members.collect() };
         assert!(names(&identity, self.id, self.incarnation), "the flags name this node");
         self.adopt(identity.clone());

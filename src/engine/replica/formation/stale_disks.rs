@@ -15,9 +15,6 @@ use raft::Raft;
 use super::{is_known_by_url, Formation, ReceivedRefusal};
 use crate::replica::{Effects, Mark, Published, Refusal, Seen, Settings, Stop};
 
-/// The lowest feature level at which nodes exit on [`Refusal::ShortLog`].
-const SHORT_LOG_LEVEL: u32 = 3;
-
 /// etcd's message for a removed member. Deployers look for it in the server log.
 pub const REMOVED_FOR_DEPLOYERS: &str = "the member has been permanently removed from the cluster";
 
@@ -31,8 +28,7 @@ pub fn admit(hello: &Hello, formation: &Formation, raft: Option<&Raft>) -> Resul
         Err(Refusal::MissingStart(node)) if leads => Err(renewal().unwrap_or(Refusal::Outrun(node))),
         Ok(()) if sabotage!(OldDiskAccepted, raft.is_some_and(|raft| has_forgotten(hello, raft, formation)), false) => {
             let is_copy = formation.connected_disks().any(|disk| disk == (hello.node, hello.incarnation));
-            let may_heal = !is_copy && hello.feature_level >= SHORT_LOG_LEVEL;
-            let for_good = if may_heal { Refusal::ShortLog(hello.node) } else { Refusal::Outrun(hello.node) };
+            let for_good = if is_copy { Refusal::Outrun(hello.node) } else { Refusal::ShortLog(hello.node) };
             Err(renewal().unwrap_or(for_good))
         }
         admitted => admitted,
@@ -74,7 +70,7 @@ pub fn check_starts(effects: &mut Effects, raft: &Raft, formation: &mut Formatio
         formation.report_start(raft.is_leader(), effects);
     }
     // A rolled-back peer receives the refusal when it reconnects.
-    effects.disconnect.extend(raft.rolled_back().filter(|node| formation.supports_level(*node, SHORT_LOG_LEVEL)));
+    effects.disconnect.extend(raft.rolled_back().filter(|node| formation.is_connected(*node)));
     if let Some(follower) = raft.outrun_by() {
         let text = format!(
             "node {follower} holds entries that this node, the leader of term {}, does not have any more: its data \

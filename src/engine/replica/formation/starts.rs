@@ -4,7 +4,7 @@
 use base::sabotage;
 use health::NO_CURRENT_MAJORITY;
 use protocol::format::Hello;
-use protocol::starts::{StartReport, START_REPORT_LEVEL};
+use protocol::starts::StartReport;
 use protocol::{ClusterId, NodeId};
 
 use super::hello::is_known_by_url;
@@ -101,7 +101,7 @@ impl Formation {
     }
 
     fn report(&self, to: NodeId, Seen { node, incarnation, start }: Seen, effects: &mut Effects) {
-        if self.supports_level(to, START_REPORT_LEVEL) {
+        if self.is_connected(to) {
             let report = StartReport { cluster: self.cluster(), node, incarnation, start };
             effects.send_control(to, Control::Start(report));
         }

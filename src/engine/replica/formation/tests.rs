@@ -403,14 +403,6 @@ fn nodes_of_one_backup_form_its_cluster_c42() {
 }
 
 #[test]
-fn a_founder_of_an_earlier_version_gets_the_id_that_it_was_restored_for_c42() {
-    let mut zero = restored(0, 77, 500);
-    zero.connected(NOW, &restored(1, 77, 500).hello());
-    zero.connected(NOW, &Hello { feature_level: 4, ..restored(2, 77, 500).hello() });
-    assert_eq!(zero.create(Some(DRAWN)).expect("all are here").cluster, ClusterId(500 << 48));
-}
-
-#[test]
 fn another_backup_a_new_node_and_another_cluster_are_refused_by_name_c42() {
     let ours = restored(0, 77, 500);
     let why = |node: &Formation, hello: &Hello| node.admit(hello).expect_err("refused").to_string();
@@ -488,22 +480,21 @@ fn nodes_that_have_lost_their_data_form_no_cluster_c34() {
 #[test]
 fn the_recent_answers_at_the_addresses_in_the_settings_choose_the_cluster_c32() {
     let caller = Hello { cluster: ClusterId(7), ..node(1, 11, 3, None).hello() };
-    let admits_after = |answers: &[(&str, Option<u64>)], millis| {
+    let admits_after = |answers: &[(&str, u64)], millis| {
         let mut empty = node(0, 30, 3, None);
         for (address, cluster) in answers {
-            empty.cluster_answered(NOW, cluster.map(ClusterId), (*address).to_owned());
+            empty.cluster_answered(NOW, ClusterId(*cluster), (*address).to_owned());
         }
         empty.called(NOW + Span::millis(millis), &caller, &mut crate::replica::Effects::default());
         empty.admit(&caller).is_ok()
     };
-    let other = ("a:2", Some(8));
+    let other = ("a:2", 8);
     assert!(!admits_after(&[other], 0));
-    assert!(!admits_after(&[other, ("b:2", Some(0))], 0), "a node without a cluster changes nothing");
+    assert!(!admits_after(&[other, ("b:2", 0)], 0), "a node without a cluster changes nothing");
     assert!(!admits_after(&[other], 6 * crate::limits::PEER_GREETING_MS), "the name has six silent addresses");
     assert!(admits_after(&[other], crate::limits::ANSWER_KEPT_MS), "the other cluster has been stopped");
-    assert!(admits_after(&[other, ("a:2", Some(0))], 0), "its node has been emptied");
-    assert!(admits_after(&[other, ("b:2", Some(7))], 0), "one address is outdated");
-    assert!(admits_after(&[other, ("b:2", None)], 0), "a node of 0.4.0 may belong to the caller's cluster");
+    assert!(admits_after(&[other, ("a:2", 0)], 0), "its node has been emptied");
+    assert!(admits_after(&[other, ("b:2", 7)], 0), "one address is outdated");
 }
 
 /// Counterexample: a retired cluster admits the disk within the second that passes before the node's own first call.
@@ -514,7 +505,7 @@ fn an_empty_node_asks_before_it_accepts_a_cluster_that_has_admitted_it_c32() {
     let admits_after = |answer: Option<u64>, seconds| {
         let mut empty = node(0, 30, 3, None);
         if let Some(cluster) = answer {
-            empty.cluster_answered(NOW, Some(ClusterId(cluster)), "a:2".to_owned());
+            empty.cluster_answered(NOW, ClusterId(cluster), "a:2".to_owned());
         }
         empty.called(NOW + Span::secs(seconds), &caller, &mut crate::replica::Effects::default());
         empty.admit(&caller).is_ok()
@@ -560,8 +551,6 @@ fn a_call_is_decoded_as_it_was_sent_c138() {
         let caller = Caller::of(&hello).expect("it lists itself");
         assert_eq!(Vec::from_iter(caller.others.iter().map(|member| member.id.0)), [2, 0]);
         assert_eq!((caller.is_leader, caller.token, caller.keeps_address), (leader == Some(1), token, false));
-        let earlier = Caller::of(&Hello { feature_level: 7, ..hello }).expect("it lists itself");
-        assert_eq!(earlier.token, None, "an earlier version has the mark of its backup there");
     }
 }
 

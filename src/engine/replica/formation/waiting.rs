@@ -4,9 +4,7 @@
 use base::limits::MEMBERS_MAX;
 use base::sabotage;
 use base::time::Time;
-use protocol::configuration::MEMBERS_LEVEL;
 use protocol::format::Hello;
-use protocol::roster::ROSTER_LEVEL;
 use protocol::{ClusterId, NodeId};
 
 use super::hello::{is_known_by_url, Caller};
@@ -29,8 +27,7 @@ impl Formation {
     /// Returns whether it was listed.
     pub(in crate::replica) fn answered(&mut self, now: Time, hello: &Hello) -> bool {
         let has_place = hello.advertised().is_some_and(|said| self.has_place(said.id, &said.peer_address));
-        let can_be_bound = has_place && hello.feature_level >= ROSTER_LEVEL;
-        can_be_bound && self.must_answer(hello) && self.list_as_waiting(now, hello, true)
+        has_place && self.must_answer(hello) && self.list_as_waiting(now, hello, true)
     }
 
     /// Lists a node whose HELLO alone can get it admitted. Returns whether it was listed.
@@ -71,7 +68,7 @@ impl Formation {
     fn could_admit(&self, hello: &Hello) -> bool {
         self.identity().is_some_and(|identity| [ClusterId(0), identity.cluster].contains(&hello.cluster))
             && hello.node != self.id
-            && hello.feature_level >= MEMBERS_LEVEL.max(self.configuration.level)
+            && hello.feature_level >= protocol::PEER_LEVEL_MIN
             && !self.configuration.names(hello.node, hello.incarnation)
             && !self.committed.has_removed(hello.node, hello.incarnation)
             && Caller::of(hello).is_some_and(|caller| !caller.is_restored)

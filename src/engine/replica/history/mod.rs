@@ -17,13 +17,13 @@ use kv::memory_policy::{allowed_history, free_for_history};
 use kv::{HistoryLimit, Store};
 use protocol::command::Command;
 use protocol::forward::Write;
-use protocol::history::{HistoryAction, HISTORY_LEVEL};
+use protocol::history::HistoryAction;
 use protocol::message::{Envelope, Message};
 use protocol::{EntryId, EntryKind, Index, LogTime, UserId};
 use raft::{Proposal, Raft};
 
 use self::retention::AutoCompaction;
-use super::appender::{Appender, LogRules, Raised};
+use super::appender::Appender;
 use super::disks::Disks;
 use super::memory::{Memory, OwnCapacity};
 use super::snapshots::{history_in_file, Snapshots};
@@ -131,13 +131,6 @@ impl Trimming {
     /// Whether one of this node's ports needs history, and it is off.
     pub fn awaits_history(&self, store: &Store) -> bool {
         self.is_wanted && store.history_bounds().is_none()
-    }
-
-    pub fn is_history_held_off(&self, raft: &Raft, store: &Store, rules: &LogRules) -> bool {
-        rules.is_level_held()
-            && self.awaits_history(store)
-            && raft.is_leader()
-            && raft.configuration().level < HISTORY_LEVEL
     }
 
     /// Whether [`Trimming::trim_if_due`] may have work although the store and its limits are unchanged.
@@ -268,7 +261,7 @@ impl Trimming {
         let Some(leader) = appender.raft.leader() else { return };
         let term = appender.raft.term();
         if leader != appender.formation.id() {
-            if appender.formation.has_member(leader) && appender.formation.supports_level(leader, HISTORY_LEVEL) {
+            if appender.formation.has_member(leader) {
                 base::mark!("replica: follower asked for a compaction");
                 let write = Write { user: UserId::LOCAL, body: body.into(), ..Write::default() };
                 let envelope = appender.formation.envelope(leader, Message::Forward { number: UNANSWERED, write });
@@ -276,8 +269,8 @@ impl Trimming {
             }
             return;
         }
-        let is_raised = matches!(appender.raise_level(now, HISTORY_LEVEL), Ok(Raised::Recorded));
-        let is_ready = is_raised && (action != HistoryAction::On || appender.log_time_if_wrong(now));
+        let is_ready =
+            appender.ensure_base_level(now) && (action != HistoryAction::On || appender.log_time_if_wrong(now));
         if is_ready {
             base::mark!("replica: history trimmed");
             let proposal = Proposal { user: UserId::LOCAL, ..Proposal::own(EntryKind::Command, body) };

@@ -10,8 +10,6 @@ use protocol::password::PasswordHash;
 use protocol::users::UserAction;
 use protocol::UserId;
 
-/// The feature level that a leader needs to receive a command with a [`Credential::prefix`].
-pub const CREDENTIAL_LEVEL: u32 = 8;
 /// No command has this kind.
 const PREFIX_KIND: u8 = 0xff;
 

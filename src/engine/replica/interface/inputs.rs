@@ -175,8 +175,8 @@ pub enum Input {
     },
     /// A node has accepted or refused this node's call at this IP address. One name may stand for several nodes.
     ClusterAnswered {
-        /// That node's cluster, 0 if it has none, or `None` if its version does not say.
-        cluster: Option<ClusterId>,
+        /// That node's cluster, or 0 if it has none.
+        cluster: ClusterId,
         address: String,
     },
     /// The connection to the peer has closed.

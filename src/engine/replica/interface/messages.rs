@@ -1,17 +1,16 @@
 //! The messages that replicas send to each other over an admitted connection.
 
-use protocol::disk::{DiskReport, Probing};
+use protocol::disk::DiskReport;
 use protocol::member_calls::MemberMessage;
 use protocol::memory::MemoryReport;
 use protocol::message::Envelope;
 use protocol::pair::PairReport;
 use protocol::starts::StartReport;
-use protocol::suitability::Suitability;
 use protocol::{DecodeError, Frame, Kind, NodeId, Out};
 
 use super::Input;
 
-/// One frame for a peer. The replica has already checked that the peer's version can read it.
+/// One frame for a peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PeerMessage {
     /// The caller may drop an envelope if the connection's queue is full.
@@ -28,8 +27,8 @@ pub enum Control {
     /// What the sender can hold in memory (C-98).
     Memory(MemoryReport),
     /// Whether the sender's disk makes progress, and whether the receiver is to probe its own (C-175). The
-    /// sender's ability to lead travels with that, because earlier versions refuse any new frame (C-313).
-    Disk(DiskReport, Probing, Suitability),
+    /// sender's ability to lead travels with that (C-313).
+    Disk(DiskReport),
     /// A member call or its reply (C-132).
     Member(MemberMessage),
     /// The sign of life of a member of a pair.
@@ -57,7 +56,7 @@ impl Control {
         match self {
             Control::Start(report) => report.encode(out),
             Control::Memory(report) => report.encode(out),
-            Control::Disk(report, probing, suitability) => report.encode_with_suitability(*probing, *suitability, out),
+            Control::Disk(report) => report.encode(out),
             Control::Member(message) => message.encode(out),
             Control::Pair(report) => report.encode(out),
         }
@@ -69,10 +68,7 @@ impl Control {
         match frame.kind().ok()? {
             Kind::StartReport => Some(StartReport::decode(frame).map(Control::Start)),
             Kind::MemoryReport => Some(MemoryReport::decode(frame).map(Control::Memory)),
-            Kind::DiskReport => Some(
-                DiskReport::decode(frame)
-                    .and_then(|report| Ok(Control::Disk(report, Probing::decode(frame)?, Suitability::decode(frame)?))),
-            ),
+            Kind::DiskReport => Some(DiskReport::decode(frame).map(Control::Disk)),
             Kind::MemberMessage => Some(MemberMessage::decode(frame).map(Control::Member)),
             Kind::PairReport => Some(PairReport::decode(frame).map(Control::Pair)),
             _ => None,

@@ -263,8 +263,6 @@ pub enum NotChanged {
     Removed,
     /// Another change is in progress, or the leader was only just elected.
     Busy,
-    /// This member runs a version that does not support the change (C-36).
-    OldVersion(NodeId),
     /// The change needs a higher feature level, and the leader has `cluster-level = hold`.
     LevelHeld,
     /// The new disk would not know of the freeze (C-314).
@@ -300,8 +298,6 @@ pub enum NotLed {
     AcrossFreeze,
     /// This node has just been elected, and does not know yet which members can lead.
     TooEarly,
-    /// The target runs a version that does not support leadership transfer.
-    OldVersion,
     /// Another transfer or change is in progress.
     Busy,
     /// The target did not take over in time, but still may. Meanwhile this node remains the leader, or another member

@@ -116,7 +116,7 @@ impl Member {
             let Some(route) = local.relay.route_queue(now, queue, current) else { continue };
             let mut checks = checks!(self, local);
             while let Some(write) = local.relay.send(now, queue, route, &checks.appender, &mut local.effects) {
-                self.writes.submit_forwarded(now, write, &mut checks, &mut local.effects);
+                self.writes.submit(now, write, &mut checks, &mut local.effects);
             }
         }
     }
@@ -144,8 +144,8 @@ impl Member {
             capacity: &local.capacity,
             space: self.snapshots.space(),
         };
-        let own = disks.judge(now, state, &mut self.raft);
-        let is_review_due = disks.report(now, own, &self.raft, formation, effects);
+        let own = disks.judge(now, state, &mut self.raft, formation);
+        let is_review_due = disks.report(now, own, formation, effects);
         if is_review_due {
             let size = self.snapshots.state_size(store, memory);
             local.names_changed |= disks.review_members(now, own, size, &mut self.raft, formation, &local.settings);
@@ -296,8 +296,10 @@ impl Member {
         }
         let effects = &mut local.effects;
         let mut appender = local.rules.appender(&mut self.raft, &local.store, &local.formation);
+        let last = appender.raft.last();
+        appender.ensure_base_level(now);
+        effects.more |= appender.raft.last() != last;
         effects.more |= appender.remove_expired_if_due(now);
-        effects.more |= appender.raise_level_if_due(now, &local.published);
         effects.more |= appender.date_history_if_due(now);
     }
 
@@ -309,7 +311,7 @@ impl Member {
                     effects.completions.push((io_loop, Completion::Read { token, result: Ok(index) }));
                 }
                 Reader::LateRenewals { token } => {
-                    self.writes.renewals().answer_late(now, token, &self.raft, store, formation, effects);
+                    self.writes.renewals().answer_late(now, token, &self.raft, store, effects);
                 }
             }
         }

@@ -175,7 +175,7 @@ impl Member {
     pub fn peer(&mut self, now: Time, mut envelope: Envelope, local: &mut Local) {
         let from = envelope.from;
         let raft = &mut self.raft;
-        local.lease.filter_promise(&mut envelope, raft, &local.formation, &local.rules);
+        local.lease.filter_promise(&mut envelope);
         match local.formation.sender(&envelope) {
             Sender::Foreign => return local.published.count_refused_message(),
             Sender::NewMember => {

@@ -8,7 +8,7 @@ use crate::replica::{Figures, Numbers, Standing, StateSize, Wait};
 
 impl Member {
     pub fn publish(&mut self, now: Time, local: &Local) {
-        let Local { settings, formation, store, memory, capacity, disks, trimming, published, .. } = local;
+        let Local { settings, formation, store, memory, capacity, disks, published, .. } = local;
         let raft = &self.raft;
         published.set_standing(match raft.leads_from() {
             None => Standing::Follows,
@@ -27,7 +27,6 @@ impl Member {
             is_second_cluster: formation.is_second_cluster(),
             awaits_vote: raft.awaits_vote(),
             replayed_at: self.replay.advance(raft, store.applied()),
-            is_history_held_off: trimming.is_history_held_off(raft, store, &local.rules),
             last_index: raft.last().index,
             last_term: raft.last().term,
             commit: raft.commit_index(),

@@ -8,7 +8,6 @@ use std::collections::VecDeque;
 
 use base::time::{Span, Time};
 use protocol::member_calls::{CallError, Done, MemberBody, MemberCall, MemberMessage};
-use protocol::roster::ROSTER_LEVEL;
 use protocol::{EntryId, NodeId};
 use raft::Raft;
 
@@ -195,10 +194,7 @@ impl MemberCalls {
         self.publish_due = Time::NEVER;
         let own = formation.id();
         let committed = raft.committed_configuration();
-        // A name alone does not raise the feature level. A founder without a client address is useless until it does.
-        let lacks_address = committed.member(own).is_some_and(|member| member.client_address.is_empty());
-        let may_publish = (committed.level >= ROSTER_LEVEL || lacks_address) && !raft.awaits_vote();
-        if !may_publish || self.made.iter().any(|made| made.reply_to.is_none()) {
+        if raft.awaits_vote() || self.made.iter().any(|made| made.reply_to.is_none()) {
             return;
         }
         let call = MemberCall::Publish(settings.description.clone());
@@ -211,14 +207,9 @@ impl MemberCalls {
         let own = formation.id();
         let is_reachable = |leader: &NodeId| *leader == own || formation.has_member(*leader);
         let Some(leader) = raft.leader().filter(is_reachable) else { return };
-        let takes_calls = leader == own || formation.supports_level(leader, ROSTER_LEVEL);
         for position in 0..self.made.len() {
             let made = &mut self.made[position];
             if !matches!(made.stage, Stage::Unsent(from) if from <= now && now < made.deadline) {
-                continue;
-            }
-            if !takes_calls {
-                made.stage = Stage::Answered(Err(CallError::Version));
                 continue;
             }
             made.stage = Stage::Sent(leader);
@@ -302,7 +293,7 @@ fn call_error(why: NotChanged) -> CallError {
         NotChanged::NotLeader(_) | NotChanged::Forming => CallError::NoLeader,
         NotChanged::NoMember | NotChanged::OtherDisk | NotChanged::Removed => CallError::NotFound,
         NotChanged::IsHere | NotChanged::Busy | NotChanged::Frozen => CallError::Busy,
-        NotChanged::OldVersion(_) | NotChanged::LevelHeld => CallError::Version,
+        NotChanged::LevelHeld => CallError::Version,
         NotChanged::NoQuorum => CallError::Unhealthy,
         NotChanged::Taken(_) => CallError::UrlsTaken,
         NotChanged::Behind => CallError::NotInSync,

@@ -1,7 +1,7 @@
 //! Checks one change of the membership, and appends it (C-29).
 
 use base::time::Time;
-use protocol::configuration::{Configuration, Learner, RemovedDisk, MEMBERS_LEVEL};
+use protocol::configuration::{Configuration, Learner, RemovedDisk};
 use protocol::format::Member;
 use protocol::{EntryId, NodeId};
 use raft::{ChangeRefused, Raft};
@@ -63,9 +63,8 @@ pub fn check_membership(next: &Configuration, appender: &Appender<'_>) -> Result
     if identity.encoded_len() + next.encoded_len() > kv::limits::SNAPSHOT_IDENTITY_BYTES_MAX {
         return Err(NotChanged::TooLarge);
     }
-    let current = appender.raft.configuration();
-    if current.level < next.level {
-        appender.check_versions(current, next)?;
+    if appender.is_held_below(next.level) {
+        return Err(NotChanged::LevelHeld);
     }
     Ok(())
 }
@@ -120,7 +119,7 @@ pub fn user_of_addresses(configuration: &Configuration, member: &Member) -> Opti
 /// The configuration that results from `change`, or `None` if the current configuration already matches.
 pub fn changed(current: &Configuration, change: &MemberChange) -> Result<Option<Configuration>, NotChanged> {
     let mut next = current.clone();
-    next.level = next.level.max(MEMBERS_LEVEL);
+    next.level = next.level.max(protocol::BASE_LEVEL);
     match change {
         MemberChange::Admit { member, .. } if current.names(member.id, member.incarnation) => return Ok(None),
         MemberChange::Admit { member, .. } if current.has_removed(member.id, member.incarnation) => {

@@ -43,8 +43,6 @@ pub struct Members {
     next_move_attempt: Time,
     /// When to log the next countdown message for a data directory that is about to be replaced.
     next_countdown: Time,
-    /// The server log already has a warning that `cluster-level = hold` blocks a change.
-    has_warned_of_hold: bool,
     transfer: Option<Transfer>,
     yielding: Yielding,
 }
@@ -101,12 +99,6 @@ impl Members {
                 let was_made = change_members(now, &Change { change, is_rehearsal: false }, appender, settings);
                 effects.notices.extend(matches!(was_made, Ok(Some(_))).then_some(notice));
                 effects.more |= was_made.is_ok();
-                let is_held = was_made == Err(NotChanged::LevelHeld);
-                if !std::mem::replace(&mut self.has_warned_of_hold, is_held) && is_held {
-                    let text =
-                        "`cluster-level = hold` blocks a member's new data directory or address: set it to `auto`";
-                    effects.warnings.push(text.to_owned());
-                }
             } else {
                 effects.more |= self.hand_over_if_moved(now, appender, settings);
             }
@@ -118,7 +110,7 @@ impl Members {
     /// begun.
     fn hand_over_if_moved(&mut self, now: Time, appender: &mut Appender<'_>, settings: &Settings) -> bool {
         let Members { move_attempts, next_move_attempt, .. } = *self;
-        if move_attempts == 0 || now < next_move_attempt || appender.rules.is_level_held() || self.is_handing_over() {
+        if move_attempts == 0 || now < next_move_attempt || self.is_handing_over() {
             return false;
         }
         if !appender.formation.has_moved() {

@@ -6,7 +6,7 @@ use core::net::IpAddr;
 use base::sabotage;
 use protocol::configuration::Configuration;
 use protocol::member_calls::{CallError, MemberCall};
-use protocol::roster::{address, peer_address, Description, Listing, ROSTER_LEVEL};
+use protocol::roster::{address, peer_address, Description, Listing};
 use protocol::NodeId;
 
 use crate::limits;
@@ -55,16 +55,14 @@ pub fn decide(
     if next.listing(node).is_some_and(|listing| listing.description.encoded_len() > limits::DESCRIPTION_BYTES_MAX) {
         return Err(CallError::TooLarge);
     }
-    next.level = next.level.max(ROSTER_LEVEL);
+    next.level = next.level.max(protocol::BASE_LEVEL);
     Ok((node, Step::Append(next)))
 }
 
 /// Removes the listing of a member that leaves, and keeps its id from being used again.
 pub(super) fn unlist(membership: &mut Configuration, node: NodeId) {
     membership.roster.listings.retain(|listing| listing.id != node);
-    if membership.level >= ROSTER_LEVEL {
-        membership.roster.next_id = membership.roster.next_id.max(node.0.saturating_add(1));
-    }
+    membership.roster.next_id = membership.roster.next_id.max(node.0.saturating_add(1));
 }
 
 /// Drops a member's peer URLs if it now has another address. The member then publishes its new ones.

@@ -10,9 +10,6 @@ use crate::replica::appender::Appender;
 use crate::replica::reads::LeasePolicy;
 use crate::replica::{Completion, Effects, NotLed, ReplyTo};
 
-/// The feature level from which nodes know TIMEOUT_NOW.
-const TRANSFER_LEVEL: u32 = 1;
-
 /// A leadership transfer that this node has started.
 #[derive(Clone, Copy, Debug)]
 pub struct Transfer {
@@ -96,13 +93,14 @@ impl Members {
             Some(member) => Vec::from_iter(appender.raft.can_succeed(now, member).then_some(member)),
             None => Vec::from_iter(appender.raft.successors(now)),
         };
-        let Some(&to) = fit.iter().find(|id| appender.formation.supports_level(**id, TRANSFER_LEVEL)) else {
+        let Some(&to) = fit.iter().find(|id| appender.formation.is_connected(**id)) else {
             let could_lead = |(id, _)| member.is_none() && appender.raft.can_succeed(now, id);
-            return Err(match fit.is_empty() {
-                true if appender.raft.followers().any(could_lead) => NotLed::AcrossFreeze,
-                true if appender.raft.awaits_first_replies(now) => NotLed::TooEarly,
-                true => NotLed::Unfit,
-                false => NotLed::OldVersion,
+            return Err(if appender.raft.followers().any(could_lead) && fit.is_empty() {
+                NotLed::AcrossFreeze
+            } else if appender.raft.awaits_first_replies(now) {
+                NotLed::TooEarly
+            } else {
+                NotLed::Unfit
             });
         };
         if appender.store.next_expiry().is_some() {
@@ -122,7 +120,7 @@ impl Members {
         let Some(transfer) = self.transfer else { return };
         let is_there = appender.formation.has_member(transfer.to);
         let Some(result) = transfer.outcome(now, appender.raft, is_there) else { return };
-        if appender.raft.has_renounced_lease() && lease.uses_leases(appender) {
+        if appender.raft.has_renounced_lease() && lease.uses_leases() {
             effects.warnings.push(format!(
                 "node {} did not take over leadership: reads take a round trip until the leader changes; run `raftkv \
                  member lead` again",

@@ -16,7 +16,7 @@ use base::time::{Span, Time};
 use kv::Store;
 use protocol::accesses::{Access, AccessKind};
 use protocol::command::Command;
-use protocol::memory::{MemoryReport, MEMORY_REPORT_LEVEL};
+use protocol::memory::MemoryReport;
 use protocol::message::Capacity;
 use protocol::program::Op;
 use protocol::roles::AuthChange;
@@ -197,9 +197,8 @@ impl OwnCapacity {
             HistoryYield::Until(end) if now >= end => HistoryYield::Over,
             unchanged => unchanged,
         };
-        // A leader that gets memory reports compares them with its own keys. Those of a follower may be long gone.
-        let reads_reports = |leader| formation.supports_level(leader, MEMORY_REPORT_LEVEL);
-        if raft.is_leader() || !raft.leader().is_some_and(reads_reports) {
+        // A leader compares a follower's memory report with its own keys. Those of the follower may be long gone.
+        if !raft.leader().is_some_and(|leader| formation.is_connected(leader)) {
             raft.limit_capacity_for_all(self.of_own_memory.max(self.of_shared_limit).capacity());
         }
         self.is_full() != was_full

@@ -5,22 +5,19 @@ use std::collections::BTreeMap;
 use base::limits::thresholds::REPORT_GRACE_MS;
 use base::time::{Span, Time};
 use kv::memory_policy;
-use kv::memory_policy::{is_clearly_less, Reported};
+use kv::memory_policy::is_clearly_less;
 use protocol::format::Member;
-use protocol::memory::{MemoryReport, MEMORY_REPORT_LEVEL};
+use protocol::memory::MemoryReport;
 use protocol::NodeId;
 
 use super::Memory;
 use crate::replica::formation::Formation;
 use crate::replica::{Control, Effects};
 
-/// From this feature level on, a node's reports follow from its accounts instead of measurements.
-const ACCOUNTS_LEVEL: u32 = 8;
-
 #[derive(Debug)]
 pub struct Reports {
-    /// The last report of each other node.
-    received: BTreeMap<NodeId, Reported>,
+    /// The last report of each other node. It stays valid while the node is down.
+    received: BTreeMap<NodeId, MemoryReport>,
     /// This node's current last report.
     sent: MemoryReport,
     grace_until: Time,
@@ -38,7 +35,7 @@ impl Reports {
 
     /// The member with the most memory, and that memory, if it is clearly more than `memory`.
     pub fn larger_member(&self, members: &[Member], memory: u64) -> Option<(NodeId, u64)> {
-        let all = members.iter().filter_map(|member| Some((member.id, self.received.get(&member.id)?.report.memory)));
+        let all = members.iter().filter_map(|member| Some((member.id, self.received.get(&member.id)?.memory)));
         all.max_by_key(|(_, memory)| *memory).filter(|(_, most)| is_clearly_less(memory, *most))
     }
 }
@@ -46,10 +43,7 @@ impl Reports {
 impl Memory {
     /// The lowest limits of this node and the members.
     pub fn smallest_member(&self, formation: &Formation) -> MemoryReport {
-        let members = formation.members().iter().filter_map(|member| {
-            let reported = *self.reports.received.get(&member.id)?;
-            Some(Reported { is_connected: formation.is_disk_connected(member), ..reported })
-        });
+        let members = formation.members().iter().filter_map(|member| self.reports.received.get(&member.id).copied());
         memory_policy::smallest(self.plan.own, members, &self.readings.store)
     }
 
@@ -59,29 +53,17 @@ impl Memory {
             formation.members().iter().any(|member| member.id == node) || formation.connected_ids().any(|id| id == node)
         };
         received.retain(|node, _| is_known(*node));
-        let is_measured = !formation.supports_level(from, ACCOUNTS_LEVEL);
-        received.insert(from, Reported { report, is_measured, is_connected: true });
+        received.insert(from, report);
     }
 
-    /// Notes a new connection. The node may have been restarted with an older version, which reports nothing.
-    pub fn connected(&mut self, node: NodeId, formation: &Formation) {
-        if formation.supports_level(node, MEMORY_REPORT_LEVEL) {
-            // The next batch then reports to all nodes.
-            self.reports.sent = MemoryReport::default();
-        } else {
-            self.reports.received.remove(&node);
-        }
+    /// Notes a new connection, so that the next batch reports to all nodes.
+    pub fn connected(&mut self) {
+        self.reports.sent = MemoryReport::default();
     }
 
     /// Whether the memory of every member is known, or is likely to be known soon.
     pub fn knows_all_memory(&self, now: Time, formation: &Formation) -> bool {
-        let reports = &self.reports;
-        let is_known = |member: &Member| {
-            member.id == formation.id()
-                || reports.received.contains_key(&member.id)
-                || !sends_no_reports(member, formation) && now < reports.grace_until
-        };
-        formation.members().iter().all(is_known)
+        now < self.reports.grace_until || self.has_all_reports(formation)
     }
 
     /// Whether every other member has reported its memory.
@@ -95,8 +77,8 @@ impl Memory {
     /// because the nodes may disagree about their last reports.
     pub fn is_state_limit_shared(&self, bytes_max: u64, formation: &Formation) -> bool {
         let has_same = |member: &Member| match self.reports.received.get(&member.id) {
-            Some(Reported { report, .. }) => report.state == bytes_max || !formation.is_disk_connected(member),
-            None => member.id == formation.id() || !sends_no_reports(member, formation),
+            Some(report) => report.state == bytes_max || !formation.is_disk_connected(member),
+            None => true,
         };
         formation.members().iter().all(has_same)
     }
@@ -104,15 +86,9 @@ impl Memory {
     /// Sends this node's report to all nodes if it has changed.
     pub fn exchange_reports(&mut self, own: MemoryReport, effects: &mut Effects, formation: &Formation) {
         if std::mem::replace(&mut self.reports.sent, own) != own {
-            let readers = formation.connected_ids().filter(|id| formation.supports_level(*id, MEMORY_REPORT_LEVEL));
-            for node in readers {
+            for node in formation.connected_ids() {
                 effects.send_control(node, Control::Memory(own));
             }
         }
     }
-}
-
-/// Whether the member is connected, and runs a version without memory reports.
-fn sends_no_reports(member: &Member, formation: &Formation) -> bool {
-    formation.is_disk_connected(member) && !formation.supports_level(member.id, MEMORY_REPORT_LEVEL)
 }

@@ -1,7 +1,7 @@
 //! The index up to which an archiver may read, and the lag and the last gap of each archive (C-190, C-196).
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 
 use base::time::{Span, Time};
@@ -19,8 +19,6 @@ pub struct PublishedArchive {
     readable: AtomicU64,
     /// By the archive's name.
     reports: Mutex<BTreeMap<String, Report>>,
-    /// Whether there are reports. The raft thread asks that for each batch.
-    is_expected: AtomicBool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -71,11 +69,6 @@ impl PublishedArchive {
             let warns_until = left.map(|left| now + Span(left)).max(earlier);
             reports.insert(name, Report { lag, at: now, warns_until });
         }
-        self.is_expected.store(true, Ordering::Relaxed);
-    }
-
-    pub(in crate::replica) fn is_expected(&self) -> bool {
-        self.is_expected.load(Ordering::Relaxed)
     }
 
     /// The lag of each archive in seconds, as far as this node knows. It grows while no report comes.
@@ -118,7 +111,7 @@ mod tests {
     fn each_archive_ages_by_itself_and_names_are_harmless_and_bounded_c196() {
         let archive = PublishedArchive::default();
         report(&archive, Time(0), "", 1);
-        assert!(!archive.is_expected());
+        assert!(archive.lags(Time(0)).is_empty());
         let later = Time(0) + Span::millis(9_000);
         report(&archive, Time(0), "dead", 1);
         report(&archive, Time(0), "silent", u32::MAX);

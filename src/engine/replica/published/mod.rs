@@ -172,8 +172,6 @@ numbers! {
     needs_snapshot: bool,
     /// The applied index from which on the state is at least as new as any that the node has shown before its start.
     replayed_at: Option<Index>,
-    /// Whether the etcd port needs history, and this leader's `cluster-level = hold` keeps it off.
-    is_history_held_off: bool,
     /// The index and the term of the last entry in the log.
     last_index: Index,
     last_term: Term,
@@ -646,11 +644,6 @@ impl Published {
         }
         if let Some(node) = names.condition.limits_history {
             find(Kind::DiskShort, &format!("node {node} is not connected, and its volume limits the history"));
-        }
-        if self.is_history_held_off() {
-            let text =
-                "the etcd port refuses all calls, because cluster-level = hold keeps history off; set it to auto";
-            find(Kind::CatchingUp, text);
         }
         if self.paused() {
             find(Kind::Paused, "client requests are paused until a backlog of writes has cleared");

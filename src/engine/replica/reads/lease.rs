@@ -5,11 +5,9 @@
 //! span*.
 
 use base::time::Time;
-use protocol::message::{Envelope, Message, READ_LEASE_LEVEL};
-use raft::Raft;
+use protocol::message::{Envelope, Message};
 
-use crate::replica::appender::{Appender, LogRules};
-use crate::replica::formation::Formation;
+use crate::replica::appender::Appender;
 use crate::replica::{Effects, Published};
 
 /// How a leader permits linearizable reads: the setting `reads`.
@@ -36,31 +34,18 @@ impl LeasePolicy {
         self.reads_by = reads_by;
     }
 
-    /// Zeroes the read lease duration in an incoming message where it must not count: in a leader's request that this
-    /// node will not grant, and in a reply from an older version, which echoes the field but does not withhold its
-    /// vote.
-    pub fn filter_promise(&self, envelope: &mut Envelope, raft: &Raft, formation: &Formation, rules: &LogRules) {
-        let keeps_promises = |id| formation.supports_level(id, READ_LEASE_LEVEL);
+    /// Zeroes the duration in a leader's request for a read lease, unless this node gives promises.
+    pub fn filter_promise(&self, envelope: &mut Envelope) {
         match &mut envelope.message {
-            Message::AppendEntries(append) if !self.may_promise(raft, rules) => append.lease_span_us = 0,
-            Message::AppendReply(reply) if !keeps_promises(envelope.from) => reply.lease_span_us = 0,
+            Message::AppendEntries(append) if !self.uses_leases() => append.lease_span_us = 0,
             _ => {}
         }
     }
 
     /// Passes the io threads' request for a read lease on to Raft.
     pub fn renew(&self, appender: &mut Appender<'_>, published: &Published) {
-        if !self.uses_leases(appender) {
-            return;
-        }
-        let has_span = has_lease_span(appender.raft);
-        if published.read_lease.take_wanted() {
+        if self.uses_leases() && published.read_lease.take_wanted() {
             appender.raft.want_lease();
-        }
-        // A leader gives no promises, but like its followers it must record on disk that it has taken part, so that it
-        // can go on under `cluster-level = hold`.
-        if !has_span && appender.raft.lease_until().is_some() {
-            appender.raft.store_lease_span();
         }
     }
 
@@ -72,29 +57,11 @@ impl LeasePolicy {
         let is_applied = appender.store.applied() >= appender.raft.commit_index();
         let until = if serves && is_applied { appender.raft.lease_until() } else { None };
         // A sole voter is its own majority. Its read lease never expires, and so depends on no clock and no setting.
-        let until = until.filter(|until| *until == Time::NEVER || self.uses_leases(appender));
+        let until = until.filter(|until| *until == Time::NEVER || self.uses_leases());
         published.read_lease.set(until);
     }
 
-    /// Whether this node uses read leases. A leader does not start using them while a node with an older version is
-    /// connected, because their first use makes the data directory unreadable for older versions (C-36).
-    pub fn uses_leases(&self, appender: &Appender<'_>) -> bool {
-        self.may_promise(appender.raft, appender.rules)
-            && (has_lease_span(appender.raft) || !has_older_peer(appender.formation))
+    pub fn uses_leases(&self) -> bool {
+        self.reads_by == ReadsBy::Lease
     }
-
-    /// Whether this node may take part in a read lease by withholding its vote. Doing so for the first time makes the
-    /// data directory unreadable for older versions, so `cluster-level = hold` forbids it unless the node has taken
-    /// part before (C-36).
-    fn may_promise(&self, raft: &Raft, rules: &LogRules) -> bool {
-        self.reads_by == ReadsBy::Lease && (!rules.is_level_held() || has_lease_span(raft))
-    }
-}
-
-fn has_older_peer(formation: &Formation) -> bool {
-    formation.connected_ids().any(|id| !formation.supports_level(id, READ_LEASE_LEVEL))
-}
-
-fn has_lease_span(raft: &Raft) -> bool {
-    raft.hard_state().lease_span_us > 0
 }

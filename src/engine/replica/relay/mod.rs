@@ -19,20 +19,16 @@ use base::time::{Span, Time};
 use bytes::Bytes;
 use kv::Executed;
 use protocol::command::Command;
-use protocol::forward::{ForwardResult, Write, FORWARD_LEVEL};
+use protocol::forward::{ForwardResult, Write};
 use protocol::history::HISTORY_LEVEL;
 use protocol::message::{Envelope, Message};
-use protocol::program::DATED_LEVEL;
-use protocol::reply::Reason;
-use protocol::transaction::LARGE_LEVEL;
 use protocol::{EntryHeader, EntryKind, Index, NodeId, SessionId, Term};
 use raft::{Proposal, Raft};
 
 use super::appender::Appender;
 use super::formation::Formation;
-use super::interface::CREDENTIAL_LEVEL;
 use super::queue::QueuedWrite;
-use super::{as_of, Credential, Effects, ForwardEnd, ForwardId, Requester, WriteResult};
+use super::{Credential, Effects, ForwardEnd, ForwardId, Requester, WriteResult};
 use crate::limits::{FORWARDED_BYTES_MAX, WRITE_MS};
 use queue::{Queue, WAITS_FOR_APPLY};
 
@@ -126,7 +122,7 @@ impl Relay {
         effects: &mut Effects,
     ) -> Option<QueuedWrite> {
         let Route { leader, term } = route;
-        // An older leader would not keep a write within its term.
+        // A leader of 0.9.0 may not have raised the level to one with tags.
         let may_tag = queue == 0 && appender.store.level() >= HISTORY_LEVEL;
 
         while let Some((number, mut write, body_checksum)) = self.queues[queue].send(may_tag) {
@@ -134,18 +130,9 @@ impl Relay {
             if leader == appender.formation.id() {
                 let credential = Credential::take(&mut write.body);
                 return Some(relayed_write(now, (leader, term), number, write, credential, body_checksum));
-            } else if appender.formation.supports_level(leader, level_to_forward(&write)) {
-                if !appender.formation.supports_level(leader, CREDENTIAL_LEVEL) {
-                    Credential::take(&mut write.body);
-                }
-                if Command::is_dated(&write.body) && !appender.formation.supports_level(leader, DATED_LEVEL) {
-                    write.body = as_of(&write.body, appender.rules.clock().wall(now).0);
-                }
-                let envelope = appender.formation.envelope(leader, Message::Forward { number, write });
-                effects.messages.push(Envelope { term, ..envelope }.into());
-            } else {
-                self.record_result(now, leader, number, ForwardResult::NotExecuted(Reason::Version));
             }
+            let envelope = appender.formation.envelope(leader, Message::Forward { number, write });
+            effects.messages.push(Envelope { term, ..envelope }.into());
         }
         None
     }
@@ -183,18 +170,6 @@ impl Relay {
     pub fn assert_invariants(&self) {
         let window_bytes = Relay::window_bytes(self.bytes_max);
         assert!(self.queues.iter().all(|queue| queue.window_bytes == window_bytes), "a window follows its bound");
-    }
-}
-
-/// The feature level that a leader needs in order to receive the write. One that does not know large transactions
-/// would close the connection because of the frame's size (C-261).
-#[inline]
-fn level_to_forward(write: &Write) -> u32 {
-    let (_, command) = Credential::split(&write.body);
-    if Command::is_large(command) {
-        LARGE_LEVEL
-    } else {
-        FORWARD_LEVEL
     }
 }
 
@@ -248,6 +223,8 @@ impl Route {
 
 #[cfg(test)]
 mod tests {
+    use protocol::reply::Reason;
+
     use protocol::{ClusterId, Entry, Position};
 
     use super::*;

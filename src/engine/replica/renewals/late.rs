@@ -15,21 +15,17 @@ use base::time::{Span, Time};
 use kv::sessions::LeaseTimes;
 use kv::{Outcome, Store};
 use protocol::configuration::RECORDED_LEVEL;
-use protocol::disk::DISK_REPORT_LEVEL;
 use protocol::reply::Reason;
 use protocol::{Index, LogTime, SessionId};
 use raft::Raft;
 
 use super::{merge_answered, InFlight, LeaseRenewals, RenewalRequest};
 use crate::limits;
-use crate::replica::formation::Formation;
 use crate::replica::reads::{Reader, Reads};
 use crate::replica::{Effects, WriteResult};
 
 /// etcd's clients are told a TTL in seconds, and take 0 for a lease that has expired.
 const SHORTEST_TTL_MS: u64 = 1_000;
-/// The level of the nodes that understand a shorter TTL as the result of a forwarded renewal.
-const SHORTER_TTL_LEVEL: u32 = DISK_REPORT_LEVEL;
 
 #[derive(Debug, Default)]
 pub struct Late {
@@ -118,15 +114,7 @@ impl LeaseRenewals {
     }
 
     /// Answers the renewals with a number below `token` as far as that is safe. Their read permit has been granted.
-    pub fn answer_late(
-        &mut self,
-        now: Time,
-        token: u64,
-        raft: &Raft,
-        store: &Store,
-        formation: &Formation,
-        effects: &mut Effects,
-    ) {
+    pub fn answer_late(&mut self, now: Time, token: u64, raft: &Raft, store: &Store, effects: &mut Effects) {
         let has_applied_its_term = raft.leads_from().is_some_and(|first| store.applied() >= first);
         let Some(log_time) = raft.log_time(now).filter(|_| has_applied_its_term) else { return };
         let do_successors_extend = do_successors_extend(store, raft);
@@ -137,7 +125,6 @@ impl LeaseRenewals {
         let proposed = in_flight.range_mut(first..).map(|InFlight { id, log_time, requests, leases }| {
             (do_successors_extend.then_some((id.index, *log_time)), requests, &*leases)
         });
-        let takes_shorter_ttl = |node| node == formation.id() || formation.supports_level(node, SHORTER_TTL_LEVEL);
         let mut answers = Vec::new();
         for (entry, requests, leases) in proposed.chain([(None, gathered, &*leases)]) {
             let mut rest = leases.as_slice();
@@ -149,7 +136,7 @@ impl LeaseRenewals {
                 let result = match assurance {
                     Some(Assurance::WholeTtl) => WriteResult::Done(Outcome::SessionKept, store.applied()),
                     // The reply of the native protocol has no TTL, so only the entry can answer.
-                    _ if !asker.forward_id().is_some_and(|id| takes_shorter_ttl(id.node)) => continue,
+                    _ if asker.forward_id().is_none() => continue,
                     Some(Assurance::Gone) => WriteResult::Done(Outcome::SessionExpired, store.applied()),
                     Some(Assurance::Milliseconds(ms @ SHORTEST_TTL_MS..)) => {
                         WriteResult::Done(Outcome::Number { sum: ms.cast_signed(), created: false }, store.applied())

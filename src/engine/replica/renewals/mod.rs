@@ -20,7 +20,7 @@ use protocol::users::Rights;
 use protocol::{EntryId, EntryKind, Index, LogTime, Sequence, SessionId, Term, UserId};
 use raft::{Proposal, Raft};
 
-use super::appender::{Appender, Raised};
+use super::appender::Appender;
 use super::queue::QueuedWrite;
 use super::reads::Reads;
 use super::{Effects, Requester, WriteResult};
@@ -172,16 +172,9 @@ impl LeaseRenewals {
             self.refuse_all(result, effects);
             return false;
         }
-        match appender.raise_level(now, protocol::command::KEEP_LEASES_LEVEL) {
-            Ok(Raised::Recorded) => {}
-            Ok(Raised::NotYet) => {
-                self.postpone(now, effects);
-                return false;
-            }
-            Err(reason) => {
-                self.refuse_all(WriteResult::NotExecuted { reason, leader: None }, effects);
-                return false;
-            }
+        if !appender.ensure_base_level(now) {
+            self.postpone(now, effects);
+            return false;
         }
         let (askers, leases) = self.next_entry();
         let mut encoded = Vec::new();

@@ -1,8 +1,6 @@
 //! An idle disk is probed only if an answer depends on it (C-175).
 
-use protocol::disk::{DiskReport, Probing};
 use protocol::member_calls::{CallError, MemberCall};
-use protocol::suitability::{Reach, Suitability};
 
 use super::*;
 use crate::limits::{DISK_CHECK_MS, POLLED_DISK_PROBE_MS, SLOW_DISK_PROBE_MS, SYNC_OVERDUE_MS};
@@ -56,16 +54,12 @@ fn a_check_at_any_member_probes_all_disks_and_waits_for_the_results_c175() {
 }
 
 #[test]
-fn a_check_gives_up_on_a_silent_member_and_does_not_wait_for_an_older_one_c175() {
+fn a_check_gives_up_on_a_silent_member_c175() {
     let mut rig = Rig::idle();
     rig.cut.insert(1);
     assert_eq!(rig.check_disks(2), None);
     rig.pass_ms(DISK_CHECK_MS);
     assert_eq!(rig.replicas[2].checked_disks(), Some(Vec::new()));
-
-    let message = Control::Disk(DiskReport::default(), Probing::ByTimer, Suitability::default());
-    rig.replicas[2].step(rig.now, Input::Control { from: NodeId(1), message });
-    assert_eq!(rig.check_disks(2), Some(Vec::new()));
 }
 
 #[test]
@@ -89,23 +83,5 @@ fn no_request_relies_on_a_disk_that_has_hung_while_it_was_idle_c175() {
         rig.ask(0, request);
         rig.pass_ms(SYNC_OVERDUE_MS + 100);
         assert_eq!(rig.take_done(), [refusal]);
-    }
-}
-
-/// Version 0.5.0 decodes only the report, and sends what [`DiskReport::encode`] writes.
-#[test]
-fn a_request_for_a_probe_leaves_the_report_as_it_is_c175() {
-    let report = DiskReport { leader_capacity: protocol::message::Capacity::None, ..DiskReport::default() };
-    let decode = |bytes: &[u8]| {
-        let (frame, _) = protocol::frame::split(bytes, bytes.len()).expect("it is valid").expect("it is whole");
-        Control::decode(&frame).expect("a control message").expect("it is valid")
-    };
-    let mut bytes = Vec::new();
-    report.encode(&mut bytes);
-    assert_eq!(decode(&bytes), Control::Disk(report, Probing::ByTimer, Suitability::default()));
-    for probing in [Probing::OnRequest, Probing::Poll, Probing::Request, Probing::Answer] {
-        bytes.clear();
-        Control::Disk(report, probing, Suitability::new(0, Reach::Counted(3))).encode(&mut bytes);
-        assert_eq!(decode(&bytes), Control::Disk(report, probing, Suitability::new(0, Reach::Counted(3))));
     }
 }

@@ -1,6 +1,6 @@
 //! Expiry of keys and leases, and the entries that a leader appends for it.
 
-use protocol::command::{Leases, Operation, KEEP_LEASES_LEVEL};
+use protocol::command::{Leases, Operation};
 use protocol::transaction::{Step, TransactionBuilder, Ttl};
 use protocol::users::{Rights, UserAction, UserChange};
 use protocol::UserId;
@@ -62,25 +62,6 @@ impl Rig {
     fn applied(&self) -> Index {
         self.replicas[0].store().applied()
     }
-}
-
-#[test]
-fn commands_that_an_older_member_does_not_know_are_kept_out_of_the_log_c49() {
-    let mut rig = Rig::led(3);
-    let old = protocol::format::Hello { feature_level: KEEP_LEASES_LEVEL - 1, ..rig.replicas[1].hello() };
-    rig.replicas[0].step(rig.now, Input::Connected(old));
-    rig.settle();
-    let before = rig.applied();
-    let refused = WriteResult::NotExecuted { reason: Reason::Version, leader: None };
-    assert_eq!(rig.command(0, 1, &Command::OpenLease { ttl_ms: 10_000 }), [write(1, refused, true)]);
-    assert_eq!(rig.applied(), before, "nothing was written");
-    let upgraded = rig.replicas[1].hello();
-    rig.replicas[0].step(rig.now, Input::Connected(upgraded));
-    rig.settle();
-    let lease = rig.open_lease(2);
-    assert_eq!(lease.0, before.0 + 2, "behind the entry that says what members must know");
-    rig.wait(Span::millis(200));
-    assert!(rig.replicas.iter().all(|replica| replica.raft().expect("formed").configuration().level == 3));
 }
 
 #[test]
@@ -277,61 +258,6 @@ fn an_offer_costs_no_entry_once_the_level_has_risen_c53() {
     assert_eq!(rig.applied(), raised);
     let elsewhere = WriteResult::NotExecuted { reason: Reason::NotLeader, leader: Some(NodeId(0)) };
     assert_eq!(rig.command(1, 3, &Command::OfferSession), [write(3, elsewhere, true)]);
-}
-
-#[test]
-fn an_ordinary_session_stands_in_while_the_level_must_not_rise_c53() {
-    let obstacles: [fn(&mut Rig); 3] = [
-        |rig| rig.replicas[0].set_level_held(true),
-        |rig| rig.replicas[0].step(rig.now, Input::Disconnected(NodeId(1))),
-        |rig| {
-            let old = protocol::format::Hello { feature_level: 0, ..rig.replicas[1].hello() };
-            rig.replicas[0].step(rig.now, Input::Connected(old));
-        },
-    ];
-    for obstacle in obstacles {
-        let mut rig = Rig::led(3);
-        obstacle(&mut rig);
-        let opened = WriteResult::Done(Outcome::SessionOpened, rig.applied().next());
-        assert_eq!(rig.command(0, 1, &Command::OfferSession), [write(1, opened, true)]);
-        assert_eq!(Command::decode(&rig.handed.last().expect("an entry").body), Ok(Command::OpenSession));
-        assert_eq!(rig.replicas[0].raft().expect("formed").configuration().level, 0);
-    }
-}
-
-#[test]
-fn a_held_level_refuses_what_needs_a_higher_one_c36() {
-    let mut rig = Rig::led(3);
-    rig.replicas[0].set_level_held(true);
-    let refused = WriteResult::NotExecuted { reason: Reason::Version, leader: None };
-    assert_eq!(rig.command(0, 1, &Command::OpenLease { ttl_ms: 10_000 }), [write(1, refused, true)]);
-    let change = MemberChange::Remove { node: NodeId(2), incarnation: Incarnation(102) };
-    let changed = rig.replicas[0].change_members(rig.now, &Change { change, is_rehearsal: false });
-    assert_eq!(changed, Err(NotChanged::LevelHeld));
-    rig.replicas[0].set_level_held(false);
-    rig.open_lease(2);
-}
-
-#[test]
-fn a_leader_reports_that_a_held_level_keeps_the_etcd_port_closed_c36() {
-    let mut rig = Rig::led(3);
-    let is_reported = |rig: &Rig| {
-        rig.replicas[0]
-            .local
-            .published
-            .findings(rig.now)
-            .iter()
-            .any(|finding| finding.text.contains("cluster-level = hold"))
-    };
-    rig.replicas[0].set_level_held(true);
-    rig.wait(Span::secs(1));
-    assert!(!is_reported(&rig), "no port needs history");
-    rig.replicas[0].serve_etcd();
-    rig.wait(Span::secs(1));
-    assert!(is_reported(&rig));
-    rig.replicas[0].set_level_held(false);
-    rig.wait(Span::secs(3));
-    assert!(!is_reported(&rig));
 }
 
 #[test]

@@ -1,7 +1,6 @@
 //! Renewals of leases while the disks pause (C-179), or an entry is partly applied (C-310).
 
 use protocol::command::Leases;
-use protocol::configuration::RECORDED_LEVEL;
 use protocol::forward::{ForwardResult, Write};
 use protocol::transaction::{Action, Step, StepResult, TransactionBuilder};
 use protocol::users::{UserAction, UserChange};
@@ -27,9 +26,6 @@ impl Holder {
 
     fn in_cluster(mut rig: Rig, ttl: Span) -> Holder {
         rig.lead();
-        let now = rig.now;
-        rig.appender(0).raise_level(now, RECORDED_LEVEL).expect("all nodes know the level");
-        rig.settle();
         let done = rig.command(0, 1, &Command::OpenNamedLease { name: 7, ttl_ms: ttl.as_millis() });
         let [Completion::Write { result: WriteResult::Done(_, index), .. }] = done[..] else { panic!("{done:?}") };
         Holder { lease: SessionId(index.0), ttl, promised: rig.now + ttl, rig }

@@ -302,8 +302,6 @@ fn the_time_to_mount_a_volume_begins_when_the_empty_disk_appears_c33() {
     let mut retired = old.clone();
     retired.initial_members.iter_mut().for_each(|member| member.peer_address = "retired:1".to_owned());
     assert_eq!(rig.replicas[0].admit(&retired), Err(Refusal::Removed(NodeId(2))));
-    let of_older_version = Hello { feature_level: 4, ..old };
-    assert_eq!(rig.replicas[0].admit(&of_older_version), Err(Refusal::Removed(NodeId(2))));
 }
 
 #[test]
@@ -579,61 +577,24 @@ fn a_short_log_counts_as_damage_only_at_the_members_own_addresses_c38() {
     }
 }
 
-/// A member whose version lacks membership changes would compute majorities from the initial members (C-36).
 #[test]
-fn the_first_change_waits_for_all_versions_c36() {
-    let mut rig = Rig::led(3);
-    let old = protocol::format::Hello { feature_level: 1, ..rig.replicas[1].hello() };
-    rig.replicas[0].step(rig.now, Input::Connected(old.clone()));
-    rig.settle();
-    let move_to = |id, disk| {
-        let moved = Member { client_address: "elsewhere:1".to_owned(), ..member(id, disk) };
-        MemberChange::Move { member: moved }
-    };
-    assert_eq!(
-        rig.change(0, move_to(2, 102)),
-        done(Err(NotChanged::OldVersion(NodeId(1)))),
-        "C-36: one member's version is too old"
-    );
-    rig.connect(0, 1).expect("upgraded");
-    assert_eq!(rig.change(0, move_to(2, 102)), done(Ok(())));
-    assert_eq!(rig.replicas[1].published().client_address(NodeId(2)).as_deref(), Some("elsewhere:1"));
-    let refused = rig.replicas[0].admit(&old).expect_err("it was downgraded");
-    assert!(refused.to_string().contains("older than this cluster allows"), "{refused}");
+fn a_peer_before_0_9_0_is_refused_with_both_ways_to_upgrade_c36() {
+    for rig in [Rig::unformed(3), Rig::led(3)] {
+        let of_level = |feature_level| Hello { feature_level, ..rig.replicas[1].hello() };
+        assert_eq!(rig.replicas[0].admit(&of_level(10)), Ok(()));
+        let refusal = rig.replicas[0].admit(&of_level(9)).expect_err("that is the level of 0.8.0").to_string();
+        assert!(refusal.contains("to 0.9.0 first") && refusal.contains("stop all nodes"), "{refusal}");
+    }
 }
 
 #[test]
-fn the_newest_level_waits_for_every_member_and_for_the_end_of_a_hold_c36() {
-    let mut rig = Rig::led(3);
-    let level_after_a_while = |rig: &mut Rig| {
-        rig.pass(Span::millis(50));
-        rig.replicas[1].store().level()
-    };
-    let old = protocol::format::Hello { feature_level: 6, ..rig.replicas[2].hello() };
-    rig.replicas[0].step(rig.now, Input::Connected(old));
-    rig.replicas[0].want_newest_level();
-    assert_eq!(level_after_a_while(&mut rig), 0, "a member is older");
-    rig.cut_off(2);
-    assert_eq!(level_after_a_while(&mut rig), 0, "a member may be older");
+fn the_first_leader_raises_the_level_despite_a_hold_and_an_absent_member_c36() {
+    let mut rig = Rig::formed(3);
     rig.replicas[0].set_level_held(true);
-    rig.connect(0, 2).expect("upgraded");
-    assert_eq!(level_after_a_while(&mut rig), 0, "the level is held");
-    rig.replicas[0].set_level_held(false);
-    rig.settle();
-    assert_eq!(level_after_a_while(&mut rig), 7, "a higher level waits for its first use");
-}
-
-#[test]
-fn a_login_locks_no_disconnected_member_out_c92() {
-    let action = protocol::users::UserAction::AddTokenWithTtl(&[1; 32], 1_000);
-    let login = Command::ChangeUsers(protocol::users::UserChange { name: "app", action });
-    let mut rig = Rig::led(3);
     rig.cut_off(2);
-    let refused = WriteResult::NotExecuted { reason: Reason::Version, leader: None };
-    assert_eq!(rig.command(0, 1, &login), [write(1, refused, true)]);
-    rig.connect(0, 2).expect("a member");
-    rig.command(0, 2, &login);
-    assert_eq!(rig.replicas[0].raft().expect("formed").configuration().level, 8);
+    rig.lead();
+    rig.pass_ms(200);
+    assert_eq!([0, 1].map(|node| rig.replicas[node].store().level()), [8, 8]);
 }
 
 /// A node that lost its data directory returns with wrong settings, and is unreachable at the addresses that it advertises.

@@ -25,15 +25,10 @@ const NO_SPACE: WriteResult = WriteResult::NotExecuted { reason: Reason::NoSpace
 
 /// A cluster with history, led by node 0, whose nodes' stores may take these many bytes.
 fn cluster(stores: &[u64]) -> Rig {
-    cluster_after(stores, |_| {})
+    tuned_cluster(stores, |_| {})
 }
 
-/// The same, with something done before history is turned on, which raises the feature level.
-fn cluster_after(stores: &[u64], prepare: impl FnOnce(&mut Rig)) -> Rig {
-    tuned_cluster(stores, |_| {}, prepare)
-}
-
-fn tuned_cluster(stores: &[u64], tune: impl Fn(&mut Tuning), prepare: impl FnOnce(&mut Rig)) -> Rig {
+fn tuned_cluster(stores: &[u64], tune: impl Fn(&mut Tuning)) -> Rig {
     let mut rig = Rig::unformed_with(stores.len() as u32, |settings| {
         let store = stores[settings.id.0 as usize];
         settings.budgets =
@@ -43,7 +38,6 @@ fn tuned_cluster(stores: &[u64], tune: impl Fn(&mut Tuning), prepare: impl FnOnc
     });
     rig.replicas.iter_mut().zip(stores).for_each(|(replica, store)| replica.set_state_bytes_max(store / 4 * 3));
     rig.lead();
-    prepare(&mut rig);
     assert!(is_done(rig.execute(&Command::History(HistoryAction::On))));
     rig
 }
@@ -221,7 +215,7 @@ fn writes_wait_for_a_snapshot_while_removals_and_renewals_go_on_c21() {
 #[test]
 fn followers_learn_at_once_that_a_removal_has_ended_a_shortage_c271() {
     // A commit notice that is sent at once would cause that batch by itself.
-    let mut rig = tuned_cluster(&[64 * MIB, MIB, 64 * MIB], |tuning| tuning.commit_notice = MILLISECOND, |_| {});
+    let mut rig = tuned_cluster(&[64 * MIB, MIB, 64 * MIB], |tuning| tuning.commit_notice = MILLISECOND);
     let keys = rig.fill(5_000);
     let reported = |rig: &Rig| rig.replicas[2].local.disks.condition().leader_capacity;
     assert_eq!(reported(&rig), Capacity::NoGrowth);
@@ -395,11 +389,6 @@ fn young_history_stays_while_memory_is_free_c98() {
     let short_disk =
         |rig: &mut Rig| rig.replicas[2].step(rig.now, Input::Capacity(protocol::message::Capacity::NoGrowth));
     assert!(history(&with_young_history(cluster(&[8 * MIB; 3]), short_disk)) <= 64 << 10);
-    let older_version = |rig: &mut Rig| {
-        let hello = Hello { feature_level: 6, ..rig.replicas[2].hello() };
-        rig.replicas[0].step(rig.now, Input::Connected(hello));
-    };
-    assert!(history(&with_young_history(cluster_after(&[8 * MIB; 3], older_version), |_| {})) <= 64 << 10);
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Tests which clusters and peers use the read lease, and when it is published to the io threads (C-14).
 
-use protocol::message::{AppendReply, READ_LEASE_LEVEL};
+use protocol::message::AppendReply;
 
 use super::*;
 
@@ -24,12 +24,6 @@ impl Rig {
 
     fn disks_with_span(&self) -> usize {
         self.replicas.iter().filter_map(Replica::raft).filter(|raft| raft.hard_state().lease_span_us > 0).count()
-    }
-
-    /// Makes node `old` appear to node `at` as an older version.
-    fn meet_older(&mut self, at: usize, old: usize) {
-        let hello = Hello { feature_level: READ_LEASE_LEVEL - 1, ..self.replicas[old].hello() };
-        self.replicas[at].step(self.now, Input::Connected(hello));
     }
 }
 
@@ -59,34 +53,14 @@ fn a_sole_voter_needs_no_round_until_a_second_node_votes_c14() {
 }
 
 #[test]
-fn no_first_promise_is_asked_for_beside_an_older_member_c36() {
+fn the_setting_keeps_a_follower_from_promising_c14() {
     let mut rig = Rig::led(3);
     rig.set_reads_by(ReadsBy::Lease);
-    rig.meet_older(0, 2);
-    assert_eq!((rig.gets_lease(), rig.disks_with_span()), (false, 0));
-}
-
-#[test]
-fn a_held_level_or_the_setting_keeps_a_follower_from_promising_c14() {
-    let mut rig = Rig::led(3);
-    rig.set_reads_by(ReadsBy::Lease);
-    rig.replicas[1].set_level_held(true);
+    rig.replicas[1].set_reads_by(ReadsBy::Round);
     rig.replicas[2].set_reads_by(ReadsBy::Round);
     assert_eq!((rig.gets_lease(), rig.disks_with_span()), (false, 0));
-    rig.replicas[1].set_level_held(false);
-    assert_eq!((rig.gets_lease(), rig.disks_with_span()), (true, 2), "node 1 and the leader");
-}
-
-#[test]
-fn the_echo_of_an_older_version_is_no_promise_c14() {
-    let mut rig = Rig::unformed(3);
-    rig.set_reads_by(ReadsBy::Lease);
-    rig.lead();
-    assert!(rig.gets_lease());
-    rig.meet_older(0, 1);
-    assert!(rig.gets_lease(), "by node 2");
-    rig.meet_older(0, 2);
-    assert!(!rig.gets_lease(), "C-14: an older version promises nothing");
+    rig.replicas[1].set_reads_by(ReadsBy::Lease);
+    assert_eq!((rig.gets_lease(), rig.disks_with_span()), (true, 1), "only node 1 has promised");
 }
 
 /// More entries are committed at once than one batch applies, and the followers receive the full commit index.

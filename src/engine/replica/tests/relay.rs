@@ -130,37 +130,6 @@ fn a_write_is_checked_against_the_password_that_precedes_it_in_the_log_c62() {
     }
 }
 
-#[test]
-fn an_older_leader_gets_a_write_without_its_credential_c62() {
-    let (mut rig, [password, _]) = with_app();
-    let old = protocol::format::Hello { feature_level: 7, ..rig.replicas[0].hello() };
-    rig.replicas[1].step(rig.now, Input::Connected(old));
-    rig.pass_ms(200);
-    relay_as_app(&mut rig, 1, &password);
-    let mut effects = Effects::default();
-    rig.replicas[1].effects(rig.now, &mut effects);
-    let sent = envelopes(&effects).find_map(|envelope| match &envelope.message {
-        Message::Forward { write, .. } => Some(write.body.clone()),
-        _ => None,
-    });
-    assert_eq!(sent, Some(program(Op::Set(b"value", 0)).body));
-}
-
-#[test]
-fn an_older_leader_is_not_sent_a_large_write_c261() {
-    let mut rig = Rig::led(3);
-    let old = protocol::format::Hello { feature_level: 8, ..rig.replicas[0].hello() };
-    rig.replicas[1].step(rig.now, Input::Connected(old));
-    rig.pass_ms(200);
-    let mut builder = protocol::transaction::TransactionBuilder::default();
-    builder.make_large();
-    let mut body = Vec::new();
-    Command::Transaction(builder.transaction()).encode(&mut body);
-    rig.relay_write(1, Write { body: body.into(), ..Write::default() });
-    let refused = Completion::Relayed { reply_to: reply_to(0), result: ForwardResult::NotExecuted(Reason::Version) };
-    assert_eq!(rig.settled(), [refused]);
-}
-
 /// The raft thread decides whether to propose a group before it calls `effects`, so forwarded writes must already be counted (D-42).
 #[test]
 fn forwarded_writes_take_part_in_group_commit() {

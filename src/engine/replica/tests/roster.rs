@@ -110,13 +110,10 @@ fn no_client_is_sent_to_the_loopback_address_of_another_host_c132() {
 }
 
 #[test]
-fn a_name_is_published_only_at_its_feature_level_c132() {
+fn a_name_is_published_without_a_request_c132() {
     let mut rig = Rig::unformed_with(1, |settings| settings.description.name = "a".to_owned());
     rig.lead();
     rig.pass(Span::secs(1));
     let published = rig.replicas[0].published();
-    assert_eq!((published.level(), published.listed().listing(NodeId(0))), (0, None));
-    rig.replicas[0].want_newest_level();
-    rig.pass(Span::millis(10));
     assert_eq!(published.listed().listing(NodeId(0)).map(|listing| &*listing.description.name), Some("a"));
 }

@@ -226,8 +226,6 @@ enum Fault {
     Memory,
     Silent,
     Stopping,
-    /// The disk hangs on a node whose version reports no stalls.
-    Unreported,
 }
 
 impl Rig {
@@ -249,12 +247,6 @@ impl Rig {
                 lasts_ms += self.replicas[0].local.settings.tuning.election_timeout_min.as_millis();
             }
             Fault::Stopping => self.replicas[node].about_to_stop(self.now),
-            Fault::Unreported => {
-                let hello = protocol::format::Hello { feature_level: 7, ..self.replicas[0].hello() };
-                self.replicas[node].step(self.now, Input::Connected(hello));
-                self.disk_held.insert(node);
-                lasts_ms += SYNC_HUNG_MS;
-            }
         }
         self.write(0, 1, Span::secs(60));
         self.pass_ms(lasts_ms + 200);
@@ -266,7 +258,7 @@ impl Rig {
 fn nothing_relies_on_a_voter_that_cannot_carry_writes_c175() {
     let disks = [SYNC_OVERDUE_MS, SYNC_HUNG_MS].map(|held_ms| Fault::Disk { held_ms });
     let shortages = [Capacity::NoGrowth, Capacity::Removals, Capacity::None].map(Fault::Short);
-    let others = [Fault::StateLimit, Fault::Memory, Fault::Silent, Fault::Stopping, Fault::Unreported];
+    let others = [Fault::StateLimit, Fault::Memory, Fault::Silent, Fault::Stopping];
     for fault in disks.into_iter().chain(shortages).chain(others) {
         let mut rig = Rig::led(3);
         rig.inject(1, fault);
@@ -332,7 +324,7 @@ fn of_two_impaired_voters_only_the_worse_can_be_removed_c175() {
     let hung = Fault::Disk { held_ms: SYNC_HUNG_MS };
     let [no_growth, removals, full] = [Capacity::NoGrowth, Capacity::Removals, Capacity::None].map(Fault::Short);
     let disks = [(no_growth, slow), (removals, no_growth), (full, removals), (hung, no_growth)];
-    let lags = [(Fault::Unreported, slow), (Fault::Unreported, no_growth), (Fault::Silent, Fault::Memory)];
+    let lags = [(Fault::Silent, Fault::Memory)];
     for (worse, better) in disks.into_iter().chain(lags) {
         let mut rig = Rig::led(3);
         rig.inject(1, worse);

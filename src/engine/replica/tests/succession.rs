@@ -1,6 +1,6 @@
 //! The choice of the next leader, and the faults that move the role (C-313). The simulator shows that none flaps.
 
-use protocol::disk::{Candidacy, DiskReport, Probing};
+use protocol::disk::DiskReport;
 use protocol::message::Capacity;
 
 use super::priority::timeouts_until_it_leads;
@@ -40,30 +40,10 @@ impl Rig {
         self.leads(leader) && self.replicas[leader].raft().map(Raft::term) == term
     }
 
-    /// Replaces the report that node 0 has of `node` by one of version 0.8.0.
-    fn report_as_former_version(&mut self, node: u32, candidacy: Candidacy) {
-        let mut bytes = Vec::new();
-        DiskReport::default().encode_with_candidacy(Probing::ByTimer, candidacy, &mut bytes);
-        let (frame, _) = protocol::frame::split(&bytes, bytes.len()).expect("it is valid").expect("it is whole");
-        let message = Control::decode(&frame).expect("a control message").expect("it is valid");
+    /// Makes node 0 forget what `node` has reported about its ability to lead.
+    fn forget_report(&mut self, node: u32) {
+        let message = Control::Disk(DiskReport::default());
         self.replicas[0].step(self.now, Input::Control { from: NodeId(node), message });
-    }
-
-    /// The candidacy that version 0.8.0 reads from the report that `node` sends on a new connection.
-    fn candidacy_for_former_version(&mut self, node: usize) -> Candidacy {
-        let hello = self.replicas[0].hello();
-        self.replicas[node].step(self.now, Input::Connected(hello));
-        let mut effects = Effects::default();
-        self.replicas[node].effects(self.now, &mut effects);
-        let mut bytes = Vec::new();
-        for message in &effects.messages {
-            if let PeerMessage::Control { to: NodeId(0), message: report @ Control::Disk(..) } = message {
-                bytes.clear();
-                report.encode(&mut bytes);
-            }
-        }
-        let frame = protocol::frame::split(&bytes, 1_000).expect("it is valid");
-        frame.map_or_else(Candidacy::default, |(frame, _)| Candidacy::decode(&frame).expect("it is valid"))
     }
 
     fn leaders_notes(&self) -> String {
@@ -288,7 +268,7 @@ fn a_frozen_leader_yields_only_to_a_thawed_majority_c314() {
 
     rig.replicas[2].set_frozen(false);
     rig.pass_ms(200);
-    rig.report_as_former_version(2, Candidacy::default());
+    rig.forget_report(2);
     assert!(rig.stays_with(0), "silence is no report");
 
     let hello = rig.replicas[0].hello();
@@ -317,7 +297,7 @@ fn a_frozen_leader_prefers_a_frozen_voter_to_a_silent_one_and_that_to_a_thawed_o
         rig.replicas[0].set_frozen(true);
         rig.replicas[2].set_frozen(is_other_frozen);
         rig.pass_ms(200);
-        rig.report_as_former_version(1, Candidacy::default());
+        rig.forget_report(1);
         rig.successor_at_stop()
     };
     assert_eq!([true, false].map(successor), [Some(2), Some(1)]);
@@ -343,34 +323,11 @@ fn the_others_name_a_node_that_clients_cannot_reach_c330() {
 }
 
 #[test]
-fn the_silence_of_the_former_version_is_not_better_than_a_fault_c313() {
+fn a_missing_report_is_not_better_than_a_fault_c313() {
     let mut rig = Rig::with_priorities(&[50, 50, 50]);
-    [1, 2].into_iter().for_each(|node| rig.report_as_former_version(node, Candidacy::default()));
+    [1, 2].into_iter().for_each(|node| rig.forget_report(node));
     rig.replicas[0].set_reachable(false);
     assert!(rig.stays_with(0));
-
-    rig.report_as_former_version(1, Candidacy { priority: 90, unreached: u8::MAX });
-    rig.report_as_former_version(2, Candidacy { priority: 90, unreached: 1 });
-    assert!(rig.stays_with(0), "one is frozen, and the other reaches fewer voters");
-    rig.report_as_former_version(2, Candidacy { priority: 90, unreached: 0 });
-    assert_eq!(timeouts_until_it_leads(&mut rig, 2), Some(10));
-}
-
-#[test]
-fn a_node_that_should_not_lead_looks_frozen_to_the_former_version_c313() {
-    let faults: [fn(&mut Rig); 3] = [
-        |rig| rig.replicas[1].set_frozen(true),
-        |rig| rig.replicas[1].set_reachable(false),
-        |rig| _ = rig.sync_times.insert(1, SLOW_SYNC),
-    ];
-    for (number, fault) in faults.into_iter().enumerate() {
-        let mut rig = Rig::with_priorities(&[50, 90, 50]);
-        fault(&mut rig);
-        rig.write(0, 1, TIMEOUT);
-        rig.pass_ms(200);
-        let expected = Candidacy { priority: 90, unreached: u8::MAX };
-        assert_eq!(rig.candidacy_for_former_version(1), expected, "fault {number}");
-    }
 }
 
 #[test]

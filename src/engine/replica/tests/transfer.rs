@@ -36,16 +36,6 @@ fn an_unfit_member_is_not_chosen_for_a_transfer_c39() {
     let mut rig = Rig::led(3);
     rig.ask(0, lead(1, Some(9)));
     assert_eq!(rig.take_done(), [led(1, Err(NotLed::NoMember))]);
-    // An older version would not understand TIMEOUT_NOW.
-    for node in [1, 2] {
-        let hello = protocol::format::Hello { feature_level: 0, ..rig.replicas[node].hello() };
-        rig.replicas[0].step(rig.now, Input::Connected(hello));
-    }
-    rig.settle();
-    rig.pass(Span::millis(60));
-    rig.done.clear();
-    rig.ask(0, lead(2, None));
-    assert_eq!(rig.take_done(), [led(2, Err(NotLed::OldVersion))]);
     // The other two nodes are gone, so there is no successor and this node can stop at once.
     for node in [1, 2] {
         rig.replicas[0].step(rig.now, Input::Disconnected(NodeId(node)));

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use base::limits::memory::Budgets;
 use kv::Store;
-use protocol::message::{Message, WATCHED_LEVEL};
+use protocol::message::Message;
 use protocol::NodeId;
 
 use super::formation::Formation;
@@ -62,8 +62,7 @@ impl Watches {
         }
 
         for node in formation.connected_ids() {
-            if formation.has_member(node) && formation.supports_level(node, WATCHED_LEVEL) && self.notified.insert(node)
-            {
+            if formation.has_member(node) && self.notified.insert(node) {
                 effects.messages.push(formation.envelope(node, Message::Watched).into());
             }
         }

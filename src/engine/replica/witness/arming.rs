@@ -92,7 +92,7 @@ impl Arming {
             }
             None => return false,
         };
-        // An older version has connected since the witness was asked for.
+        // The level may have been held since the witness was asked for.
         let Ok(mut next) = next else {
             self.new_witness = None;
             return false;

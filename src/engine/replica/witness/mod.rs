@@ -25,8 +25,9 @@ mod partner;
 
 use base::random::SplitMix64;
 use base::time::{Span, Time};
-use protocol::disk::{Candidacy, DiskReport};
-use protocol::pair::{PairReport, Ticket, Witness, WITNESS_LEVEL};
+use protocol::disk::DiskReport;
+use protocol::pair::{PairReport, Ticket, Witness};
+use protocol::suitability::DEFAULT_PRIORITY;
 use protocol::{NodeId, Term};
 use raft::{AppendSequence, Raft};
 
@@ -109,7 +110,7 @@ struct Work {
 
 impl WitnessClient {
     pub fn new(settings: &Settings) -> WitnessClient {
-        let report = PairReport { priority: Candidacy::DEFAULT_PRIORITY, ..PairReport::default() };
+        let report = PairReport { priority: DEFAULT_PRIORITY, ..PairReport::default() };
         WitnessClient {
             own: Holder { disk: settings.incarnation, process: settings.boot, committed: None },
             random: SplitMix64::new(settings.seed ^ settings.boot),
@@ -352,7 +353,7 @@ impl WitnessClient {
             return;
         }
         for voter in configuration.voters.iter().filter(|voter| voter.id != formation.id()) {
-            if formation.is_disk_connected(voter) && formation.supports_level(voter.id, WITNESS_LEVEL) {
+            if formation.is_disk_connected(voter) {
                 effects.send_control(voter.id, Control::Pair(self.report));
             }
         }

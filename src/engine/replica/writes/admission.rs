@@ -7,12 +7,11 @@ use kv::memory_policy::Fit;
 use protocol::command::{level_of, Command};
 use protocol::reply::Reason;
 use protocol::transaction::LARGE_LEVEL;
-use protocol::users::{TOKEN_TTL_LEVEL, USERS_LEVEL};
-use protocol::{EntryId, UserId};
+use protocol::EntryId;
 use raft::{Proposal, ProposeError};
 
 use super::{access, session_offers, QueuedWrite};
-use crate::replica::appender::{Appender, Raised};
+use crate::replica::appender::Appender;
 use crate::replica::memory::{Memory, OwnCapacity};
 use crate::replica::{Credential, KnownUsers, Requester, WriteResult};
 
@@ -62,14 +61,14 @@ impl Checks<'_> {
         divert_if(self.appender.raft.awaits_successor(), Diversion::Block)?;
         self.check_capacity(now, proposal)?;
         self.check_login(write, password_change)?;
-        let of_command = level_of(&proposal.body);
-        let level = of_command.max(level_of_user(proposal.user));
+        let level = level_of(&proposal.body);
         self.check_session_offer(now, proposal, level)?;
-        if of_command == LARGE_LEVEL {
+        if level == LARGE_LEVEL {
             self.check_large(proposal)?;
         }
-        let charge = self.check_memory(write, of_command)?;
-        self.check_level(now, proposal, level)?;
+        let charge = self.check_memory(write, level)?;
+        divert_if(level == LARGE_LEVEL && !self.appender.ensure_level(now, level), Diversion::Block)?;
+        // A leader logs the time before its first write, and the base level before that.
         divert_if(!self.appender.log_time_if_wrong(now), Diversion::Block)?;
         let id = self.pass_to_raft(now, proposal)?;
         self.memory.charge(charge);
@@ -120,27 +119,23 @@ impl Checks<'_> {
     }
 
     #[inline]
-    fn check_session_offer(&mut self, now: Time, proposal: &Proposal, level: u32) -> Result<(), Diversion> {
+    fn check_session_offer(&self, now: Time, proposal: &Proposal, level: u32) -> Result<(), Diversion> {
         if level > 0 && Command::asks_for_offer(&proposal.body) {
-            return Err(session_offers::choose(now, &mut self.appender));
+            return Err(session_offers::choose(now, &self.appender));
         }
         Ok(())
     }
 
-    /// Refuses a large transaction that would lock a member out (C-260), or that a member cannot carry (C-262).
+    /// Refuses a large transaction whose level is held (C-260), or that a member cannot carry (C-262).
     #[cold]
     fn check_large(&self, proposal: &Proposal) -> Result<(), Diversion> {
         let Appender { raft, formation, .. } = &self.appender;
         if !raft.is_leader() {
             return Ok(());
         }
-        let may_raise = || {
-            self.appender.all_support(LARGE_LEVEL)
-                && self.memory.has_all_reports(formation)
-                && !self.appender.rules.is_level_held()
-        };
         let has_level = raft.configuration().level.max(self.appender.store.level()) >= LARGE_LEVEL;
-        divert_if(!has_level && !may_raise(), refusal(Reason::Version))?;
+        let may_raise = self.memory.has_all_reports(formation) && !self.appender.is_held_below(LARGE_LEVEL);
+        divert_if(!has_level && !may_raise, refusal(Reason::Version))?;
         let of_memory = large_command_bytes(request_bytes_within(self.memory.smallest_member(formation).memory));
         let of_volumes = raft.large_command_bytes_max().max(large_command_bytes(STORED_VALUE_BYTES_MAX) as u64);
         divert_if(proposal.body.len() as u64 > of_volumes.min(of_memory as u64), refusal(Reason::RemovalTooLarge))
@@ -153,20 +148,6 @@ impl Checks<'_> {
             Fit::Refused => refusal(Reason::RemovalTooLarge),
             _ => Diversion::Delay,
         })
-    }
-
-    /// Raises the cluster's feature level to the one that the write needs.
-    #[inline]
-    fn check_level(&mut self, now: Time, proposal: &Proposal, level: u32) -> Result<(), Diversion> {
-        if level == 0 {
-            return Ok(());
-        }
-        divert_if(
-            level == TOKEN_TTL_LEVEL && self.appender.is_premature_login(&proposal.body),
-            refusal(Reason::Version),
-        )?;
-        let raised = self.appender.raise_level(now, level).map_err(refusal)?;
-        divert_if(raised == Raised::NotYet, Diversion::Block)
     }
 
     #[inline]
@@ -195,14 +176,4 @@ fn divert_if(condition: bool, diversion: Diversion) -> Result<(), Diversion> {
 #[inline]
 fn refusal(reason: Reason) -> Diversion {
     Diversion::Answer(WriteResult::NotExecuted { reason, leader: None })
-}
-
-/// A restored cluster can have users before it has the feature level for users.
-#[inline]
-fn level_of_user(user: UserId) -> u32 {
-    if user == UserId::ANONYMOUS {
-        0
-    } else {
-        USERS_LEVEL
-    }
 }

@@ -4,7 +4,7 @@ use base::limits::memory::Budgets;
 use base::time::Time;
 use kv::size::reads_values;
 use protocol::command::Command;
-use protocol::forward::{ForwardResult, Write, FORWARD_LEVEL};
+use protocol::forward::{ForwardResult, Write};
 use protocol::history::HistoryAction;
 use protocol::message::Message;
 use protocol::reply::Reason;
@@ -64,7 +64,7 @@ impl Writes {
                     self.result_shares.push(from, write, returns_values);
                     return self.admit_forwarded(now, checks, published, effects);
                 }
-                return self.submit_forwarded(now, write, checks, effects);
+                return self.submit(now, write, checks, effects);
             }
             _ => Reason::UnknownKind,
         };
@@ -91,16 +91,8 @@ impl Writes {
                 self.result_shares.note_unknown_writes();
             }
             let Some(write) = self.result_shares.pop(share, checks.appender.store, will_be_refused) else { return };
-            self.submit_forwarded(now, write, checks, effects);
+            self.submit(now, write, checks, effects);
         }
-    }
-
-    pub fn submit_forwarded(&mut self, now: Time, write: QueuedWrite, checks: &mut Checks<'_>, effects: &mut Effects) {
-        // Only the etcd port waits for its writes to be applied, and the leader itself may not have that port.
-        if write.reply_to.waits_for_apply() {
-            checks.appender.rules.want_newest_level();
-        }
-        self.submit(now, write, checks, effects);
     }
 
     /// Sends the results of the forwarded writes that have ended to their nodes, which may include this one.
@@ -123,7 +115,7 @@ impl Writes {
             match forward_result_of(end) {
                 None => effects.more |= raft.announce_commit(node),
                 Some(result) if node == formation.id() => relay.record_result(now, node, number, result),
-                Some(verdict) if formation.supports_level(node, FORWARD_LEVEL) => {
+                Some(verdict) if formation.is_connected(node) => {
                     let reply = Message::ForwardReply { number, verdict };
                     effects.messages.push(formation.envelope(node, reply).into());
                 }

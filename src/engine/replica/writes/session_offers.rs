@@ -3,9 +3,9 @@
 
 use base::time::Time;
 use kv::Outcome;
-use protocol::command::{Command, SINGLE_WRITE_LEVEL};
+use protocol::command::Command;
 use protocol::message::Capacity;
-use protocol::EntryKind;
+use protocol::{EntryKind, BASE_LEVEL};
 use raft::Proposal;
 
 use super::admission::Diversion;
@@ -14,7 +14,7 @@ use crate::replica::WriteResult;
 
 /// The leader's choice in reply to [`Command::OfferSession`]. The request is blocked until the leader has applied its
 /// term's first entry, or the entry that raises the feature level.
-pub(super) fn choose(now: Time, appender: &mut Appender<'_>) -> Diversion {
+pub(super) fn choose(now: Time, appender: &Appender<'_>) -> Diversion {
     match appender.raft.leads_from() {
         None => return Diversion::OpenSession, // the client is then redirected
         Some(first) if appender.store.applied() < first => return Diversion::Block,
@@ -27,13 +27,10 @@ pub(super) fn choose(now: Time, appender: &mut Appender<'_>) -> Diversion {
     {
         return Diversion::OpenSession;
     }
-    if appender.store.sessions().has_capacity_for_single() {
-        return Diversion::Answer(WriteResult::Done(Outcome::SessionOffered, appender.store.applied()));
-    }
-    let may_rise =
-        appender.raft.applied_configuration().level < SINGLE_WRITE_LEVEL && appender.all_support(SINGLE_WRITE_LEVEL);
-    if may_rise && appender.raise_level(now, SINGLE_WRITE_LEVEL).is_ok() {
+    if appender.store.level() < BASE_LEVEL {
         Diversion::Block
+    } else if appender.store.sessions().has_capacity_for_single() {
+        Diversion::Answer(WriteResult::Done(Outcome::SessionOffered, appender.store.applied()))
     } else {
         Diversion::OpenSession
     }

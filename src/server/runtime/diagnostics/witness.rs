@@ -118,7 +118,6 @@ fn change(
 ) -> Result<Option<WitnessRefusal>, Refusal> {
     Ok(on_replica(process, call)?.err().map(|refused| match refused {
         NotChanged::NotLeader(_) | NotChanged::Forming => WitnessRefusal::NotLeader,
-        NotChanged::OldVersion(node) => WitnessRefusal::OldVersion(node.0),
         NotChanged::LevelHeld => WitnessRefusal::LevelHeld,
         NotChanged::TooLarge => WitnessRefusal::TooLarge,
         _ => WitnessRefusal::Busy,

@@ -7,7 +7,7 @@ use base::time::Time;
 use engine::replica::Replica;
 use engine::service::RequestLogs;
 use front::RateLimits;
-use protocol::disk::Candidacy;
+use protocol::suitability::DEFAULT_PRIORITY;
 
 use super::settings::{Config, RequestConfig};
 
@@ -109,7 +109,7 @@ impl Live {
             ("redis_flush_db0", started.redis.is_on().then_some(started.redis.may_flush_db0.into())),
         ];
         let settings = settings.into_iter().filter_map(|(key, value)| Some((format!("setting_{key}"), value?)));
-        let priority = Some(state.loaded.leader_priority).filter(|priority| *priority != Candidacy::DEFAULT_PRIORITY);
+        let priority = Some(state.loaded.leader_priority).filter(|priority| *priority != DEFAULT_PRIORITY);
         let settings = settings.chain(priority.map(|priority| (health::PRIORITY_COUNTER.to_owned(), priority.into())));
         let settings =
             settings.chain(state.loaded.etcd_quota_bytes.map(|bytes| (health::QUOTA_COUNTER.to_owned(), bytes)));

@@ -324,8 +324,7 @@ mod tests {
             client_address: String::new(),
             peer_address: String::new(),
         };
-        let mut configuration = Configuration::default();
-        configuration.voters = vec![member(0), member(1)];
+        let mut configuration = Configuration { voters: vec![member(0), member(1)], ..Configuration::default() };
         let [endpoint, region, bucket, prefix] = ["e", "r", "b", "p"].map(String::from);
         configuration.pairing.witness = Some(Witness { endpoint, region, bucket, prefix, id: 1 });
         configuration.pairing.arm();

@@ -6,10 +6,10 @@ use std::time::{Duration, Instant};
 use base::exit_code;
 use client::{Address, Client};
 use health::{Finding, Kind, Pair, Voters};
-use protocol::disk::Candidacy;
 use protocol::format::Member;
 use protocol::members::{MemberAction, MemberChange, MemberState, Members, Vote, WaitingNode};
 use protocol::reply::{Effect, Reason, Role};
+use protocol::suitability::DEFAULT_PRIORITY;
 use protocol::NodeId;
 use serde_json::{json, Value};
 use terminal::table;
@@ -285,8 +285,7 @@ fn list(client: &mut Client, globals: &Globals, only_known: bool) -> Result<(), 
                 vec![id.to_string(), "waits".to_owned(), client_address.clone(), peer_address.clone(), "-".to_owned()]
             });
             let mut priorities = rows.iter().filter_map(Row::leader_priority);
-            let columns =
-                4 + usize::from(priorities.any(|priority| priority != u64::from(Candidacy::DEFAULT_PRIORITY)));
+            let columns = 4 + usize::from(priorities.any(|priority| priority != u64::from(DEFAULT_PRIORITY)));
             let lines: Vec<_> = rows.iter().map(cells).chain(waiting).map(|line| line[..columns].to_vec()).collect();
             let table = table::render(&["node", "role", "clients", "peers", "priority"][..columns], &[0], &lines);
             let words = match cluster.why_no_member_answers() {

@@ -329,12 +329,6 @@ fn accepted(report: WitnessReport) -> Result<WitnessReport, Report> {
             "another change of the witness or of the members is in progress".to_owned(),
             "try again in a few seconds",
         ),
-        (WitnessRefusal::OldVersion(old), _) => (
-            "OLD_VERSION",
-            exit_code::CONFLICT,
-            format!("node {old} has a version without witnesses"),
-            "upgrade every member first",
-        ),
         (WitnessRefusal::LevelHeld, _) => (
             "LEVEL_HELD",
             exit_code::CONFLICT,

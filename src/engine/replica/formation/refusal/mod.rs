@@ -52,7 +52,7 @@ pub enum Refusal {
     MissingStart(NodeId),
     /// Another process with the peer's disk id answers at the member's recorded address (C-77).
     Copy(NodeId),
-    /// The peer's version does not support the cluster's feature level (C-36).
+    /// The peer's version is older than 0.9.0 (C-36).
     OldVersion(NodeId),
     /// The peer lacks data that it acknowledged, because its data directory was copied or restored from a backup
     /// (C-38).

@@ -15,10 +15,9 @@ pub(super) const OF_CLUSTER: &str = "it belongs to cluster";
 pub(in crate::replica) struct ReceivedRefusal {
     /// The message for the operator.
     pub text: String,
-    /// This node must store the refusal (C-38). The reason code does not say so, because followers of older versions
-    /// send the same code on weaker evidence.
+    /// This node must store the refusal (C-38). The reason code alone does not say so.
     pub is_permanent: bool,
-    /// The peer's cluster does not list this node (C-177). Version 0.4.0 also says so to listed nodes.
+    /// The peer's cluster does not list this node (C-177).
     pub is_not_added: bool,
     /// The peer's cluster, if it has refused this node for belonging to another one.
     pub other_cluster: Option<ClusterId>,

@@ -140,12 +140,12 @@ impl fmt::Display for Refusal {
                  {node}, unharmed. {PERMANENT_REFUSAL}. For a drill, use `raftkv snapshot restore` with other \
                  addresses"
             ),
-            Refusal::OldVersion(node) => {
-                write!(
-                    f,
-                    "refused node {node}: its version of raftkv is older than this cluster allows; start a newer one"
-                )
-            }
+            Refusal::OldVersion(node) => write!(
+                f,
+                "refused node {node}: it runs a raftkv before 0.9.0, which cannot be in a cluster with this version. \
+                 Either upgrade all nodes to 0.9.0 first, one at a time, or stop all nodes and start them with this \
+                 version"
+            ),
             Refusal::Outrun(node) => write!(
                 f,
                 "refused node {node}: its data directory is a copy, or was restored from a backup, and lacks what \
