@@ -172,7 +172,7 @@ pub fn rfc_3339(seconds: u64) -> String {
 }
 
 fn format_time(seconds: u64, format: &str) -> String {
-    timestamp(seconds).to_zoned(local_zone().unwrap_or(TimeZone::UTC)).strftime(format).to_string()
+    timestamp(seconds).to_zoned_datetime(local_zone().unwrap_or(TimeZone::UTC)).strftime(format).to_string()
 }
 
 fn timestamp(seconds: u64) -> Timestamp {

@@ -90,7 +90,7 @@ fn resolve(
     let is_utc = parts.abbreviation.is_some_and(|name| ["UTC", "GMT", "Z"].contains(&&*name.to_uppercase()));
     let offset = parts.offset.or(is_utc.then_some(Offset::UTC));
     let zone = offset.map(TimeZone::fixed).or(parts.zone.take()).map_or_else(local, Ok)?;
-    let today = now.to_zoned(zone.clone()).date();
+    let today = now.to_zoned_datetime(zone.clone()).date();
     let date = parts.date(today).ok_or(FORMS)?;
     if parts.weekday.is_some_and(|weekday| weekday != date.weekday().to_monday_zero_offset()) {
         return Err(format!("{date} is a {}; write the date that you mean", date.strftime("%A")));

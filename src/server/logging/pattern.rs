@@ -5,7 +5,7 @@ use std::io::Write as _;
 use std::str::FromStr;
 
 use jiff::tz::TimeZone;
-use jiff::{Timestamp, Zoned};
+use jiff::{Timestamp, ZonedDateTime};
 
 use super::record::Line;
 use crate::limits;
@@ -139,8 +139,8 @@ pub(super) fn json_string(text: &str, out: &mut Vec<u8>) {
 }
 
 /// Converts nanoseconds since the epoch to a UTC date. An out-of-range value yields the epoch.
-pub(super) fn utc(nanoseconds: u64) -> Zoned {
-    Timestamp::from_nanosecond(i128::from(nanoseconds)).unwrap_or_default().to_zoned(TimeZone::UTC)
+pub(super) fn utc(nanoseconds: u64) -> ZonedDateTime {
+    Timestamp::from_nanosecond(i128::from(nanoseconds)).unwrap_or_default().to_zoned_datetime(TimeZone::UTC)
 }
 
 impl Default for Pattern {
