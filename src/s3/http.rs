@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use ipnet::IpNet;
 use reqsign_core::HttpSend;
 use ureq::http::{Method, Request, Response, Uri};
 use ureq::tls::{parse_pem, Certificate, PemItem, RootCerts, TlsConfig};
@@ -109,27 +110,16 @@ fn proxy(url: &str) -> Option<Proxy> {
 pub(crate) fn uses_proxy(uri: &Uri, exceptions: &str) -> bool {
     let host = uri.host().unwrap_or_default().to_lowercase();
     let names = [format!(".{}", host.trim_matches(['[', ']'])), format!(".{host}:{}", uri.port_u16().unwrap_or(443))];
-    let address = host.trim_matches(['[', ']']).parse().ok();
+    let address: Option<IpAddr> = host.trim_matches(['[', ']']).parse().ok();
     let applies = |exception: &str| {
-        if exception.contains('/') {
-            return address.is_some_and(|address| is_in_range(address, exception));
+        if let Some((network, bits)) = exception.split_once('/') {
+            let range = || IpNet::new(network.trim_matches(['[', ']']).parse().ok()?, bits.parse().ok()?).ok();
+            return range().zip(address).is_some_and(|(range, address)| range.contains(&address));
         }
         let suffix = format!(".{}", exception.trim_start_matches(['*', '.']).to_lowercase());
         exception == "*" || suffix != "." && names.iter().any(|name| name.ends_with(&suffix))
     };
     uri.scheme_str() == Some("https") && !exceptions.split(',').map(str::trim).any(applies)
-}
-
-/// Whether `address` is in a range such as `10.0.0.0/8`. An invalid range is empty.
-fn is_in_range(address: IpAddr, range: &str) -> bool {
-    let Some((network, bits)) = range.split_once('/') else { return false };
-    let (difference, width) = match (address, network.trim_matches(['[', ']']).parse()) {
-        (IpAddr::V4(address), Ok(IpAddr::V4(network))) => (u128::from(address.to_bits() ^ network.to_bits()), 32),
-        (IpAddr::V6(address), Ok(IpAddr::V6(network))) => (address.to_bits() ^ network.to_bits(), 128),
-        _ => return false,
-    };
-    let host_bits = bits.parse().ok().and_then(|bits| u32::checked_sub(width, bits));
-    host_bits.is_some_and(|host_bits| difference.unbounded_shr(host_bits) == 0)
 }
 
 fn agent(certificates: &[Certificate<'static>], proxy: Option<Proxy>) -> Agent {

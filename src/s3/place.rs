@@ -62,7 +62,7 @@ impl Place {
         let path = Vec::from_iter(path.split('/').map(encode)).join("/");
         let query = Vec::from_iter(query.iter().map(|(name, value)| format!("{name}={}", encode(value)))).join("&");
         let url = format!("{}/{path}{}{query}", self.url, if query.is_empty() { "" } else { "?" });
-        let hash: String = digest(&SHA256, body).as_ref().iter().map(|byte| format!("{byte:02x}")).collect();
+        let hash = hex::encode(digest(&SHA256, body));
         let request = Request::builder().method(method).uri(url).header("x-amz-content-sha256", hash);
         let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
         let (mut head, body) = request.body(body).map_err(|error| Failure::Permanent(error.to_string()))?.into_parts();

@@ -117,6 +117,7 @@ fn normalised(mut text: &[u8]) -> Vec<u8> {
 }
 
 fn sha(text: &[u8]) -> Sha {
-    let hash = digest(&SHA1, text);
-    std::array::from_fn(|at| b"0123456789abcdef"[usize::from(hash.as_ref()[at / 2] >> (4 - at % 2 * 4) & 15)])
+    let mut sha = [0; 40];
+    hex::encode_to_slice(digest(&SHA1, text), &mut sha).expect("SHA-1 has 20 bytes");
+    sha
 }

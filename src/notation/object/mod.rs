@@ -197,6 +197,6 @@ fn text_or_hex(bytes: &[u8]) -> Value {
     let is_text = |text: &&str| !text.contains(|letter: char| letter.is_control() && !letter.is_ascii_whitespace());
     match str::from_utf8(bytes).ok().filter(is_text) {
         Some(text) => text.into(),
-        None => format!("hex:{}", bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>()).into(),
+        None => format!("hex:{}", hex::encode(bytes)).into(),
     }
 }

@@ -241,7 +241,7 @@ impl Certificates {
                  certificates are admitted again if their CA is still trusted; if that is not intended, install the \
                  complete lists of all CAs",
                 state.readmitted.len(),
-                String::from_iter(first.iter().map(|byte| format!("{byte:02X}")))
+                hex::encode_upper(first)
             ),
         }
         state.credentials = Arc::new(credentials);

@@ -90,8 +90,7 @@ impl Revocations {
 pub fn summarise<'a>(lists: impl Iterator<Item = &'a Revocations>) -> Vec<health::Revoked> {
     let mut by_ca = BTreeMap::<String, BTreeSet<&[u8]>>::new();
     for list in lists.filter(|list| !list.serials.is_empty()) {
-        let key =
-            String::from_iter(list.issuer_key.iter().flatten().take(KEY_ID_BYTES).map(|byte| format!("{byte:02X}")));
+        let key = hex::encode_upper(Vec::from_iter(list.issuer_key.iter().flatten().take(KEY_ID_BYTES).copied()));
         let ca = if key.is_empty() { list.issuer_name.clone() } else { format!("{} (key {key})", list.issuer_name) };
         by_ca.entry(ca).or_default().extend(list.serials.iter().map(Vec::as_slice));
     }

@@ -64,8 +64,7 @@ pub struct RevocationVerifier {
 /// and key. The subject alone would be ambiguous, because a replacement CA often has the same subject.
 pub fn hint(ca: &TrustedCa) -> DistinguishedName {
     let hash = digest(&SHA256, &[&*ca.anchor.subject, &*ca.anchor.subject_public_key_info].concat());
-    let hex: String = hash.as_ref()[..16].iter().map(|byte| format!("{byte:02x}")).collect();
-    named(&hex)
+    named(&hex::encode(&hash.as_ref()[..16]))
 }
 
 /// Returns the name by which a node announces that it accepts certificates that are only for dialling. Version 0.4.0

@@ -36,10 +36,7 @@ fn words(error: DecodeError) -> String {
 
 /// Decodes pairs of hexadecimal digits. Whitespace is ignored, because `xxd -p` wraps lines at 60 digits.
 pub(crate) fn from_hex(text: &str) -> Option<Vec<u8>> {
-    let digit = |byte: u8| char::from(byte).to_digit(16).and_then(|digit| u8::try_from(digit).ok());
-    let digits: Option<Vec<u8>> = text.bytes().filter(|byte| !byte.is_ascii_whitespace()).map(digit).collect();
-    let digits = digits.filter(|digits| digits.len() % 2 == 0)?;
-    Some(digits.chunks_exact(2).map(|pair| pair[0] << 4 | pair[1]).collect())
+    hex::decode(text.replace(|letter: char| letter.is_ascii_whitespace(), "")).ok()
 }
 
 #[cfg(test)]

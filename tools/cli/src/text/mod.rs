@@ -116,7 +116,7 @@ pub(crate) fn on_terminal(value: &[u8]) -> String {
 }
 
 fn hex(bytes: &[u8]) -> String {
-    format!("hex:{}", bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>())
+    format!("hex:{}", hex::encode(bytes))
 }
 
 /// Formats a key for a message, like [`show`] but truncated if it is long.

@@ -58,14 +58,13 @@ impl Serial {
             return None;
         }
         let padded = format!("{significant:0>width$}", width = Self::DIGITS_MAX);
-        let bytes = (0..padded.len()).step_by(2).map(|at| u8::from_str_radix(&padded[at..at + 2], 16).ok());
-        Some(Serial::of(&bytes.collect::<Option<Vec<u8>>>()?))
+        Some(Serial::of(&hex::decode(padded).ok()?))
     }
 }
 
 impl fmt::Display for Serial {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|byte| write!(f, "{byte:02X}"))
+        f.write_str(&hex::encode_upper(&self.0))
     }
 }
 

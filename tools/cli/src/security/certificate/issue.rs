@@ -48,7 +48,7 @@ const BACKDATED: Duration = Duration::from_secs(3600);
 pub(crate) fn ca(days: u32) -> Result<Issued, Report> {
     let key = new_key()?;
     // During a rotation two CAs are trusted at once, so each needs a distinct name.
-    let mark: String = key.public_key_raw().iter().rev().take(4).map(|byte| format!("{byte:02x}")).collect();
+    let mark = hex::encode(Vec::from_iter(key.public_key_raw().iter().rev().take(4).copied()));
     let mut params = params(&format!("raftkv authority {mark}"), &[], now() + DAY * days)?;
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
