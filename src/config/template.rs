@@ -80,9 +80,7 @@ pub(super) fn template() -> String {
         }
         let key = &description.key;
         text.push('\n');
-        for line in wrap(&description.help, 116) {
-            text.push_str(&format!("# {line}\n"));
-        }
+        text.push_str(&(wrap("# ", &description.help, 118) + "\n"));
         if let Some(words) = description.default.as_deref().filter(|_| description.default_value().is_none()) {
             text.push_str(&format!("# Default: {words}\n"));
         }
@@ -104,18 +102,8 @@ fn example(description: &Description) -> &str {
         .expect("a setting without a default value has an example in its row")
 }
 
-pub(super) fn wrap(text: &str, width: usize) -> Vec<String> {
-    let mut lines = vec![String::new()];
-    for word in text.split(' ') {
-        let line = lines.last_mut().expect("begun with one");
-        if !line.is_empty() && line.len() + 1 + word.len() > width {
-            lines.push(word.to_owned());
-        } else {
-            if !line.is_empty() {
-                line.push(' ');
-            }
-            line.push_str(word);
-        }
-    }
-    lines
+/// Breaks `text` at spaces into lines that begin with `indent`. Flags and paths stay whole.
+pub(super) fn wrap(indent: &str, text: &str, columns: usize) -> String {
+    let words = textwrap::Options::new(columns).break_words(false).word_splitter(textwrap::WordSplitter::NoHyphenation);
+    textwrap::fill(text, words.initial_indent(indent).subsequent_indent(indent))
 }

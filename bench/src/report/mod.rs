@@ -59,13 +59,7 @@ pub(crate) fn legend(versions: &[String], rounds: u32) -> String {
 
 /// Breaks `text` into lines between its words. The first begins with `mark`, and the others are indented as far.
 pub(crate) fn wrap(mark: &str, text: &str) -> String {
-    let mut lines: Vec<String> = Vec::new();
-    for word in text.split_whitespace() {
-        match lines.last_mut() {
-            Some(line) if line.chars().count() + 1 + word.chars().count() <= WIDTH => line.extend([" ", word]),
-            Some(_) => lines.push(format!("{:indent$}{word}", "", indent = mark.len())),
-            None => lines.push(format!("{mark}{word}")),
-        }
-    }
-    lines.join("\n") + "\n"
+    let indent = " ".repeat(mark.len());
+    let words = textwrap::Options::new(WIDTH).break_words(false).word_splitter(textwrap::WordSplitter::NoHyphenation);
+    textwrap::fill(text, words.initial_indent(mark).subsequent_indent(&indent)) + "\n"
 }

@@ -221,8 +221,8 @@ pub fn help() -> String {
     for title in TITLES {
         lines.push(format!("\n{title}:"));
         for (flags, text) in rows(title) {
-            lines.extend(wrap(&flags.replace('`', ""), 78).iter().map(|line| format!("  {line}")));
-            lines.extend(wrap(text, 74).iter().map(|line| format!("      {line}")));
+            lines.push(wrap("  ", &flags.replace('`', ""), 80));
+            lines.push(wrap("      ", text, 80));
         }
     }
     lines.join("\n")

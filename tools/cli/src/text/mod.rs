@@ -10,6 +10,8 @@ use std::io::{self, ErrorKind};
 
 use base::exit_code;
 use notation::{decode, intended_path, is_unprintable, read_at_most, refuse_url};
+use textwrap::core::{display_width, Word};
+use textwrap::wrap_algorithms::wrap_first_fit;
 
 use crate::output::report::Report;
 
@@ -146,20 +148,17 @@ pub(crate) const INDENT: &str = "  ";
 
 /// Wraps a line at spaces to fit into `columns`. Longer words are not split.
 pub(crate) fn wrap(line: &str, columns: usize) -> String {
-    let (mut text, mut column) = (String::new(), 0);
-    for (position, word) in unbroken_parts(line, columns.saturating_sub(INDENT.len())).into_iter().enumerate() {
-        let width = word.chars().count();
-        if position > 0 && column + 1 + width > columns {
-            text.extend(["\n", INDENT]);
-            column = INDENT.len();
-        } else if position > 0 {
-            text.push(' ');
-            column += 1;
-        }
-        text += &word;
-        column += width;
-    }
-    text
+    let later_columns = columns.saturating_sub(INDENT.len());
+    let parts = unbroken_parts(line, later_columns);
+    let words = Vec::from_iter(parts.iter().map(|part| Word {
+        whitespace: " ",
+        width: display_width(part),
+        word: part,
+        penalty: "",
+    }));
+    let lines = wrap_first_fit(&words, &[columns as f64, later_columns as f64]);
+    let joined = |line: &[Word<'_>]| Vec::from_iter(line.iter().map(|word| word.word)).join(" ");
+    Vec::from_iter(lines.into_iter().map(joined)).join(&format!("\n{INDENT}"))
 }
 
 /// Splits a line at blanks. A command in backticks stays whole if it fits into `width`, so that it can be pasted.
@@ -172,7 +171,7 @@ fn unbroken_parts(line: &str, width: usize) -> Vec<String> {
         let closing = has_one_end(first).then(|| later.iter().position(has_one_end)).flatten();
         let (quoted, after) = rest.split_at(closing.map_or(1, |position| position + 2));
         let whole = quoted.join(" ");
-        match whole.chars().count() <= width {
+        match display_width(&whole) <= width {
             true => parts.push(whole),
             false => parts.extend(quoted.iter().map(|word| (*word).to_owned())),
         }
