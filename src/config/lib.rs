@@ -36,7 +36,7 @@ use base::exit;
 use base::limits::memory::Budgets;
 use base::time::Span;
 use engine::audit::LogKeys;
-use notation::{conflict, plain};
+use notation::{conflict, unquoted};
 pub use notation::{Millis, Peers, Size};
 use protocol::format::Member;
 use protocol::suitability::DEFAULT_PRIORITY;
@@ -416,7 +416,7 @@ fn check_advertised(
     advertise: Option<&String>,
     listed: &str,
 ) -> Result<(), ConfigError> {
-    match advertise.map(|address| plain(address)) {
+    match advertise.map(|address| unquoted(address)) {
         Some(address) if address != listed => refuse(format!(
             "{} {address} differs from {listed}, this node's entry in {}; the list must be the same on all nodes",
             typed.name(key),

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use base::time::Span;
 use client::Address;
-use notation::{items, plain, Millis};
+use notation::{items, unquoted, Millis};
 use protocol::format::Member;
 use protocol::{Incarnation, NodeId};
 use raftkv::net::listen::{is_outside, joined, Endpoint, HostName, ListenAt};
@@ -177,8 +177,8 @@ impl<'a> Ports<'a> {
         text: &str,
         warnings: &mut Vec<String>,
     ) -> Result<ListenAt, ConfigError> {
-        let text = plain(text);
-        let mut entries = items(&text);
+        let text = unquoted(text);
+        let mut entries = items(text);
         // A single address with a space in it gets an error that quotes all of it.
         if !text.contains([',', ';']) && entries.iter().any(|entry| Address::parse(entry).is_err())
             || entries.is_empty()
@@ -303,8 +303,8 @@ pub(super) fn alone(id: NodeId, typed: &MergedSettings, warnings: &mut Vec<Strin
             return advertised(typed, &format!("advertise-{kind}"), address);
         }
         let Some(listen) = listen else { return Ok(format!("127.0.0.1:{port}")) };
-        let listed = plain(listen);
-        let listen = items(&listed).first().copied().unwrap_or(&listed);
+        let listed = unquoted(listen);
+        let listen = items(listed).first().copied().unwrap_or(listed);
         let Some(address) = Address::parse(listen).ok().filter(Address::is_unspecified) else {
             return Ok(listen.to_owned());
         };
@@ -325,12 +325,12 @@ pub(super) fn alone(id: NodeId, typed: &MergedSettings, warnings: &mut Vec<Strin
 
 /// Validates an address that is advertised to clients or peers.
 fn advertised(typed: &MergedSettings, key: &str, text: &str) -> Result<String, ConfigError> {
-    let (name, text) = (typed.name(key), plain(text));
-    client::check_address(&text).map_err(|why| ConfigError::Refused(format!("{name}: {why}")))?;
-    if Address::parse(&text).is_ok_and(|address| address.is_unspecified()) {
+    let (name, text) = (typed.name(key), unquoted(text));
+    client::check_address(text).map_err(|why| ConfigError::Refused(format!("{name}: {why}")))?;
+    if Address::parse(text).is_ok_and(|address| address.is_unspecified()) {
         return refuse(format!(
             "{name} {text} is not an address to connect to; use the address at which others reach this node"
         ));
     }
-    Ok(text.into_owned())
+    Ok(text.to_owned())
 }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
 use log::LevelFilter;
-use notation::{plain, unquoted, Notation, ParseError, Size};
+use notation::{unquoted, Notation, ParseError, Size};
 use protocol::NodeId;
 use raftkv::logging::{parse_level, FilterError, Form, Options, Output, PatternError, Rotation, Sink};
 
@@ -25,7 +25,7 @@ pub(super) fn options(typed: &MergedSettings, id: NodeId, warnings: &mut Vec<Str
     let wrong = |key: &str, error: &dyn fmt::Display| ConfigError::Refused(format!("{}: {error}", typed.name(key)));
     let mut options = Options { synchronous: settings.log_sync == Some(true), ..Options::default() };
     if let Some(text) = &settings.log {
-        options.filter = plain(text).parse().map_err(|error: FilterError| wrong("log", &error))?;
+        options.filter = unquoted(text).parse().map_err(|error: FilterError| wrong("log", &error))?;
     }
     if let Some(text) = &settings.log_pattern {
         let text = typed.text("log-pattern", text);

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use client::Address;
 use datadir::layout::Layout;
-use notation::{items, plain, Peers};
+use notation::{items, unquoted, Peers};
 use protocol::NodeId;
 
 use super::identity::of_this_node;
@@ -108,14 +108,14 @@ impl OwnNode {
         let data_of = |id| {
             paths::path(&typed, "data", typed.settings.data.as_ref()?, id, paths::holds_data, &mut Vec::new()).ok()
         };
-        let listeners = plain(typed.settings.listen_client.as_deref().unwrap_or_default());
+        let listeners = unquoted(typed.settings.listen_client.as_deref().unwrap_or_default());
         Ok(OwnNode {
             origin,
             has_given_addresses,
             rival: None,
             data: ids.filter_map(data_of).collect(),
             addresses: members.into_iter().map(|member| member.client_address).collect(),
-            listeners: items(&listeners).into_iter().map(str::to_owned).collect(),
+            listeners: items(listeners).into_iter().map(str::to_owned).collect(),
         })
     }
 }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args as _, FromArgMatches as _};
-use notation::{decode, existing_or_intended, look_alike, not_toml, read_at_most, unquoted};
+use notation::{decode, existing_or_intended, read_at_most, unquoted};
 use toml::de::{DeArray, DeTable, DeValue};
 
 use super::etcd::{self, EtcdArgs, EtcdOnly};
@@ -222,13 +222,9 @@ pub(super) fn parse(path: &Path, text: &str) -> Result<MergedSettings, String> {
     let table = DeTable::parse(text).map_err(|error| {
         let span = error.span().unwrap_or_default();
         let subject = text.get(span.clone()).filter(|_| error.message() == "duplicate key");
-        format!(
-            "{}: {}{}{}",
-            at(span.start),
-            not_toml(text, span.start, error.message()),
-            subject.map_or_else(String::new, |key| format!(" `{key}`")),
-            hint(text.lines().nth(line(span.start) - 1).unwrap_or_default())
-        )
+        let subject = subject.map_or_else(String::new, |key| format!(" `{key}`"));
+        let example = r#"write lines such as `id = 0` or `log = "info"`"#;
+        format!("{}: this is not TOML: {}{subject}; {example}", at(span.start), error.message())
     })?;
     let mut typed = MergedSettings::default();
     for (key, value) in table.get_ref() {
@@ -251,24 +247,6 @@ pub(super) fn parse(path: &Path, text: &str) -> Result<MergedSettings, String> {
         typed.origins.insert(key.to_owned(), origin);
     }
     Ok(typed)
-}
-
-/// Suggests the likely mistake in a line that is not valid TOML.
-fn hint(line: &str) -> String {
-    let odd = line.chars().find_map(look_alike);
-    let is_yaml = |(key, _): (&str, &str)| Settings::keys().iter().any(|known| known == key.trim());
-    match odd {
-        Some(letter) => format!("; the line contains {letter}"),
-        None if line.trim_start().starts_with("RAFTKV_") || line.trim_start().starts_with("export ") => {
-            "; variables are for the environment; a file of settings has lines such as `id = 0`".to_owned()
-        }
-        None if line.trim_start().starts_with('{') => "; a file of settings has lines such as `id = 0`".to_owned(),
-        None if line.starts_with("```") => "; remove the lines with ```".to_owned(),
-        None if line.split_once(':').is_some_and(is_yaml) => {
-            "; write `=` instead of `:`, and put quotes around text values".to_owned()
-        }
-        None => String::new(),
-    }
 }
 
 /// Converts a TOML value to command-line syntax, joining array items with commas.

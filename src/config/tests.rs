@@ -131,14 +131,11 @@ fn an_error_names_the_file_the_line_and_the_valid_values() {
     {
         assert!(error(text).ends_with("a list is not allowed here; write one value"), "{text}");
     }
-    assert_eq!(error("id = 0\nid = 1"), "f:2: this is not TOML: duplicate key `id`");
-    assert!(error("id = 0\nname\u{a0}= 1\nid = 2")
-        .ends_with("the line contains U+00A0, which only looks like a plain space or quote"));
-    assert!(error("id = 0\nname = “a”").contains("U+201C"));
-    assert!(error("RAFTKV_DATA=d\n").contains("variables are for the environment"));
-    assert!(error("{\"id\": 0}").ends_with("; a file of settings has lines such as `id = 0`"));
-    assert!(error("id: 0\n").ends_with("; write `=` instead of `:`, and put quotes around text values"));
-    assert!(error("```toml\nid = 0\n```\n").contains("remove the lines with ```"));
+    assert!(error("id = 0\nid = 1").starts_with("f:2: this is not TOML: duplicate key `id`"));
+    for line in ["name\u{a0}= 1", "name = “a”", "RAFTKV_DATA=d", "{\"id\": 0}", "name: a", "```", "log = info"] {
+        let why = error(&format!("id = 0\n{line}\n"));
+        assert!(why.starts_with("f:2: this is not TOML: ") && why.ends_with("`log = \"info\"`"), "{why}");
+    }
     assert!(error("id = ").starts_with("f:1: this is not TOML: "));
     let node = "id = 0\ndata = \"d\"\n";
     assert_eq!(error(&format!("{node}io-threads = 99")), "io-threads (f:3) is 99; it must be from 1 to 48 threads");
@@ -444,24 +441,6 @@ fn table_of_settings() -> String {
         source::variable("heartbeat")
     ));
     text
-}
-
-#[test]
-fn text_without_quotes_is_shown_with_them() {
-    for (line, quoted) in [
-        ("log = info", r#"log = "info""#),
-        ("log=warn # quiet", r#"log = "warn""#),
-        ("name = node-1", r#"name = "node-1""#),
-        ("name = tokyo", r#"name = "tokyo""#),
-        ("election-timeout = 2s", r#"election-timeout = "2s""#),
-        ("listen-client = 127.0.0.1:7400", r#"listen-client = "127.0.0.1:7400""#),
-        ("listen-client = [::1]:7400", r#"listen-client = "[::1]:7400""#),
-        ("data = /var/lib/raftkv", r#"data = "/var/lib/raftkv""#),
-        ("join = [db1:7401, db2:7401]", r#"join = ["db1:7401", "db2:7401"]"#),
-    ] {
-        let why = super::source::parse("node.toml".as_ref(), &format!("id = 0\n{line}\n")).expect_err(line);
-        assert_eq!(why, format!("node.toml:2: this is not TOML: text needs quotes, as in `{quoted}`"));
-    }
 }
 
 #[test]

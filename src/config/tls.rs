@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use client::Address;
 use datadir::layout::{self, Layout};
-use notation::{plain, truth, Notation, ParseError};
+use notation::{truth, unquoted, Notation, ParseError};
 use protocol::format::Member;
 use protocol::NodeId;
 use raftkv::net::port::Port;
@@ -218,7 +218,7 @@ fn check_hosts(
 }
 
 fn cluster_name(typed: &MergedSettings) -> Result<DnsName<'static>, ConfigError> {
-    let name = plain(typed.settings.tls_cluster_name.as_deref().unwrap_or("raftkv"));
+    let name = unquoted(typed.settings.tls_cluster_name.as_deref().unwrap_or("raftkv"));
     DnsName::try_from(name.to_string()).map_err(|_| {
         let setting = typed.name("tls-cluster-name");
         ConfigError::Refused(format!("{setting}: `{}` is not a DNS name, such as kv.example.org", name.escape_debug()))
@@ -278,7 +278,7 @@ pub struct TlsMode(pub Mode);
 
 impl Notation for TlsMode {
     fn read(text: &str) -> Result<Self, ParseError> {
-        match (plain(text).to_ascii_lowercase().as_str(), truth(text)) {
+        match (unquoted(text).to_ascii_lowercase().as_str(), truth(text)) {
             (_, Ok(false)) => Ok(TlsMode(Mode::Off)),
             ("accept", _) => Ok(TlsMode(Mode::Accept)),
             ("prefer", _) => Ok(TlsMode(Mode::Prefer)),
@@ -296,7 +296,7 @@ impl Notation for TlsMode {
 
 impl Notation for ClientCerts {
     fn read(text: &str) -> Result<Self, ParseError> {
-        match plain(text).to_ascii_lowercase().as_str() {
+        match unquoted(text).to_ascii_lowercase().as_str() {
             "required" | "require" => Ok(ClientCerts::Required),
             "optional" => Ok(ClientCerts::Optional),
             other => Err(ParseError::Shape(format!("`{other}` is neither `required` nor `optional`"))),
@@ -314,7 +314,7 @@ pub struct TlsUserNames(pub UserNames);
 
 impl Notation for TlsUserNames {
     fn read(text: &str) -> Result<Self, ParseError> {
-        match plain(text).to_ascii_lowercase().as_str() {
+        match unquoted(text).to_ascii_lowercase().as_str() {
             "all" => Ok(TlsUserNames(UserNames::All)),
             "common-name" | "cn" => Ok(TlsUserNames(UserNames::CommonName)),
             "none" | "off" => Ok(TlsUserNames(UserNames::None)),
@@ -333,10 +333,10 @@ impl Notation for TlsUserNames {
 
 impl Notation for TlsVersion {
     fn read(text: &str) -> Result<Self, ParseError> {
-        match plain(text).to_ascii_lowercase().trim_start_matches("tls").trim_start_matches(['v', ' ']) {
+        match unquoted(text).to_ascii_lowercase().trim_start_matches("tls").trim_start_matches(['v', ' ']) {
             "1.2" => Ok(TlsVersion::V12),
             "1.3" => Ok(TlsVersion::V13),
-            _ => Err(ParseError::Shape(format!("`{}` is neither `1.2` nor `1.3`", plain(text)))),
+            _ => Err(ParseError::Shape(format!("`{}` is neither `1.2` nor `1.3`", unquoted(text)))),
         }
     }
 

@@ -1,7 +1,7 @@
 //! The value types of settings, their bounds, and the errors that report them. The `notation` crate defines the syntax.
 
 use clap::builder::TypedValueParser;
-use notation::{items, plain, truth, variable_or_flag, Millis, Notation, ParseError, Size};
+use notation::{items, truth, unquoted, variable_or_flag, Millis, Notation, ParseError, Size};
 use raftkv::runtime::ReadsBy;
 
 use crate::traits::Bounds;
@@ -70,7 +70,7 @@ pub struct Rate(pub Option<Size>);
 
 impl Notation for Rate {
     fn read(text: &str) -> Result<Self, ParseError> {
-        match plain(text).eq_ignore_ascii_case("auto") {
+        match unquoted(text).eq_ignore_ascii_case("auto") {
             true => Ok(Rate(None)),
             false => Size::read(text).map(|size| Rate(Some(size))).map_err(|error| match error {
                 ParseError::Shape(words) => ParseError::Shape(format!("{words}, or `auto`")),
@@ -95,7 +95,7 @@ pub enum ClusterLevel {
 
 impl Notation for ClusterLevel {
     fn read(text: &str) -> Result<Self, ParseError> {
-        match plain(text).to_ascii_lowercase().as_str() {
+        match unquoted(text).to_ascii_lowercase().as_str() {
             "auto" => Ok(ClusterLevel::Auto),
             "hold" => Ok(ClusterLevel::Hold),
             other => Err(ParseError::Shape(format!("`{other}` is neither `auto` nor `hold`"))),
@@ -116,7 +116,7 @@ pub struct Reads(pub ReadsBy);
 
 impl Notation for Reads {
     fn read(text: &str) -> Result<Self, ParseError> {
-        match plain(text).to_ascii_lowercase().as_str() {
+        match unquoted(text).to_ascii_lowercase().as_str() {
             "auto" | "round" => Ok(Reads(ReadsBy::Round)),
             "lease" => Ok(Reads(ReadsBy::Lease)),
             other => Err(ParseError::Shape(format!("`{other}` is neither `round` nor `lease`"))),
@@ -135,8 +135,8 @@ impl Notation for Names {
     const IS_LIST: bool = true;
 
     fn read(text: &str) -> Result<Self, ParseError> {
-        let text = plain(text);
-        Ok(Names(items(&text).into_iter().filter(|name| *name != "none").map(str::to_owned).collect()))
+        let text = unquoted(text);
+        Ok(Names(items(text).into_iter().filter(|name| *name != "none").map(str::to_owned).collect()))
     }
 
     fn show(&self) -> String {
@@ -151,7 +151,7 @@ impl Notation for Locations {
     const IS_LIST: bool = true;
 
     fn read(text: &str) -> Result<Self, ParseError> {
-        if let Some(entries) = list_of_strings(text).or_else(|| list_of_strings(&plain(text))) {
+        if let Some(entries) = list_of_strings(text).or_else(|| list_of_strings(unquoted(text))) {
             let names = entries.iter().flat_map(|entry| entry.split(',')).map(str::trim);
             let names = names.filter(|name| !["", "none"].contains(name)).map(str::to_owned).collect();
             return Ok(Locations { names, may_split_a_path: false });
@@ -185,8 +185,8 @@ impl Notation for Addresses {
     const IS_LIST: bool = true;
 
     fn read(text: &str) -> Result<Self, ParseError> {
-        let text = plain(text);
-        let addresses = items(&text);
+        let text = unquoted(text);
+        let addresses = items(text);
         let wrong = addresses.iter().find_map(|address| client::check_address(address).err());
         match (wrong, addresses.is_empty()) {
             (Some(why), _) => Err(ParseError::Shape(why)),
@@ -204,7 +204,7 @@ impl Notation for Addresses {
 
 impl Notation for OptionalTimeout {
     fn read(text: &str) -> Result<Self, ParseError> {
-        match plain(text).to_ascii_lowercase().as_str() {
+        match unquoted(text).to_ascii_lowercase().as_str() {
             "never" | "off" => Ok(OptionalTimeout::Never),
             _ => Millis::read(text).map(OptionalTimeout::For),
         }
@@ -220,7 +220,7 @@ impl Notation for OptionalTimeout {
 
 impl Notation for Id {
     fn read(text: &str) -> Result<Self, ParseError> {
-        match plain(text).eq_ignore_ascii_case("hostname") {
+        match unquoted(text).eq_ignore_ascii_case("hostname") {
             true => Ok(Id::OfHostName),
             false => u32::read(text).map(Id::Number),
         }

@@ -1,6 +1,6 @@
 //! Numbers with units. All arithmetic is exact: a value that is not a whole number of the smallest unit is refused.
 
-use super::{plain, Notation, ParseError};
+use super::{unquoted, Notation, ParseError};
 
 /// A unit's lower-case names and its size in the smallest unit. The empty name matches a number without a unit.
 pub(super) type Unit = (&'static [&'static str], u64);
@@ -40,11 +40,11 @@ whole_numbers! {
 
 /// Parses an amount and returns it in the smallest unit.
 pub(super) fn amount(text: &str, kind: &Units) -> Result<u64, ParseError> {
-    let typed = plain(text);
+    let typed = unquoted(text);
     let wrong = |hint: &str| ParseError::Shape(format!("`{}` is not {}{hint}", text.trim(), kind.what));
     let (is_negative, mut rest) = match typed.strip_prefix('-') {
         Some(rest) => (true, rest),
-        None => (false, &*typed),
+        None => (false, typed),
     };
     let mut sum: Option<u64> = Some(0);
     let mut is_first = true;

@@ -6,7 +6,7 @@ use diagnostics::{Limit, Selection, Subject};
 use protocol::users::is_name;
 
 use super::list::{items, tight};
-use super::{plain, Notation, ParseError, Size};
+use super::{unquoted, Notation, ParseError, Size};
 
 const EXAMPLE: &str = "write for example user=app,requests=1000 or address=10.0.0.7,bytes=10MiB";
 
@@ -19,8 +19,8 @@ impl Notation for Limits {
 
     fn read(text: &str) -> Result<Self, ParseError> {
         let wrong = |why: String| ParseError::Shape(format!("{why}; {EXAMPLE}"));
-        let text = plain(text);
-        let text = tight(&text, &['=']);
+        let text = unquoted(text);
+        let text = tight(text, &['=']);
         // Each limit is paired with whether it has said what its rates are.
         let mut limits: Vec<(Limit, bool)> = Vec::new();
         for item in items(&text).into_iter().filter(|item| *item != "none") {
@@ -66,8 +66,8 @@ impl Notation for Limits {
 
 /// Parses any of `id=NODE-NUMBER`, `user=NAME` and `address=HOST[:PORT]`.
 pub fn selection(text: &str) -> Result<Selection, String> {
-    let text = plain(text);
-    let text = tight(&text, &['=']);
+    let text = unquoted(text);
+    let text = tight(text, &['=']);
     let mut selection = Selection::default();
     for item in items(&text) {
         match item.split_once('=') {

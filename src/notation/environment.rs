@@ -1,6 +1,6 @@
 //! Removes environment variables that must be treated as unset.
 
-use super::plain;
+use super::unquoted;
 
 /// The prefix of all raftkv variables.
 const PREFIX: &str = "RAFTKV_";
@@ -8,7 +8,7 @@ const PREFIX: &str = "RAFTKV_";
 /// Unsets every empty raftkv variable and returns their names. A compose file produces such variables with `${HEARTBEAT:-}`, for example.
 /// Call this before parsing the command line and before spawning threads.
 pub fn forget_empty_variables() -> Vec<String> {
-    let is_empty = |value: &std::ffi::OsStr| value.to_str().is_some_and(|value| plain(value).is_empty());
+    let is_empty = |value: &std::ffi::OsStr| value.to_str().is_some_and(|value| unquoted(value).is_empty());
     let empty = std::env::vars_os().filter(|(_, value)| is_empty(value));
     let names: Vec<String> =
         empty.filter_map(|(name, _)| name.into_string().ok()).filter(|name| name.starts_with(PREFIX)).collect();

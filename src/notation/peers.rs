@@ -1,6 +1,5 @@
 //! The initial members of a cluster.
 
-use std::borrow::Cow;
 use std::str::FromStr;
 
 use client::Address;
@@ -8,7 +7,7 @@ use protocol::format::Member;
 use protocol::{Incarnation, NodeId};
 
 use super::list::{items, tight};
-use super::{plain, Notation, ParseError};
+use super::{unquoted, Notation, ParseError};
 
 /// The initial members of a cluster, in the order given: `ID=CLIENT/PEER,...`. See [`items`] for the accepted separators.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,8 +30,8 @@ impl FromStr for Peers {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let text: Cow<'_, str> = plain(text);
-        let members = items(&tight(&text, &['=', '/'])).into_iter().map(member).collect::<Result<Vec<_>, _>>()?;
+        let members =
+            items(&tight(unquoted(text), &['=', '/'])).into_iter().map(member).collect::<Result<Vec<_>, _>>()?;
         if members.is_empty() {
             return Err("no peers; write ID=CLIENT/PEER,... for example 0=127.0.0.1:7400/127.0.0.1:7401".to_owned());
         }
@@ -92,7 +91,7 @@ mod tests {
         let three: Peers = THREE.parse().expect("peers");
         assert_eq!(three.0.len(), 3);
         assert_eq!(three.show(), THREE);
-        for separator in [" ", ";", "; ", "\n", "\r\n", " , ", ",\n  ", "\t", "\u{3000}", "，"] {
+        for separator in [" ", ";", "; ", "\n", "\r\n", " , ", ",\n  ", "\t", "\u{3000}"] {
             assert_eq!(THREE.replace(',', separator).parse(), Ok(three.clone()), "{separator:?}");
         }
         for text in [

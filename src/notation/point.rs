@@ -11,7 +11,7 @@ use jiff::Timestamp;
 use protocol::timeline::RevisionAt;
 use protocol::Index;
 
-use super::{plain, Millis, Notation as _};
+use super::{unquoted, Millis, Notation as _};
 
 /// A time that is further ahead of this machine's clock is a mistake, such as yesterday's time without its date.
 const AHEAD_SECONDS_MAX: i64 = 60;
@@ -61,7 +61,7 @@ impl Point {
 
     /// Parses a point as of `now`. `zone` returns the local time zone, if a time needs it.
     fn parse(text: &str, now: Timestamp, zone: impl FnOnce() -> Result<TimeZone, String>) -> Result<Point, String> {
-        let typed = plain(text).into_owned();
+        let typed = unquoted(text).to_owned();
         if typed.trim_start_matches('+').bytes().all(|byte| byte.is_ascii_digit()) {
             return typed.parse().map(|revision| Point::Revision(Index(revision))).map_err(|_| FORMS.to_owned());
         }

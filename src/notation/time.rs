@@ -4,7 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use super::amount::{amount, Unit, Units};
-use super::{plain, Notation, ParseError};
+use super::{unquoted, Notation, ParseError};
 
 /// A duration in milliseconds: `250`, `250ms`, `1.5 s`, `2 min`, `1m30s`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd)]
@@ -47,12 +47,12 @@ const LONGEST_BARE: u64 = 60;
 /// Parses the duration of a client option, such as `5` or `250ms`. A number without a unit means seconds. `is_variable` is true if
 /// the text came from an environment variable.
 pub fn duration(text: &str, is_variable: bool) -> Result<Duration, String> {
-    let typed = plain(text);
+    let typed = unquoted(text);
     let is_bare = !typed.is_empty() && typed.bytes().all(|byte| byte.is_ascii_digit() || b"_ .".contains(&byte));
     if is_bare && is_variable && typed.parse::<u64>().map_or(true, |number| number > LONGEST_BARE) {
         return Err(format!("`{typed}` has no unit; write {typed}ms or {typed}s"));
     }
-    let read = if is_bare { Millis::read(&format!("{typed}s")) } else { Millis::read(&typed) };
+    let read = if is_bare { Millis::read(&format!("{typed}s")) } else { Millis::read(typed) };
     let out_of_bounds = || format!("`{typed}` is out of bounds; the time must be from 1ms to 1h");
     match read {
         Ok(Millis(ms)) => {

@@ -1,10 +1,10 @@
 //! Boolean values.
 
-use super::{plain, Notation, ParseError};
+use super::{unquoted, Notation, ParseError};
 
 /// Parses `true`, `yes`, `on`, `1` and their opposites, ignoring case.
 pub fn truth(text: &str) -> Result<bool, ParseError> {
-    match plain(text).to_ascii_lowercase().as_str() {
+    match unquoted(text).to_ascii_lowercase().as_str() {
         "true" | "yes" | "on" | "1" => Ok(true),
         "false" | "no" | "off" | "0" => Ok(false),
         _ => Err(ParseError::Shape(format!("`{}` is not true or false", text.trim()))),

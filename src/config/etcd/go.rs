@@ -1,11 +1,11 @@
 //! The values of flags, in Go's notations.
 
 use jiff::SignedDuration;
-use notation::{items, plain, truth, Millis};
+use notation::{items, truth, unquoted, Millis};
 
 /// Parses Go's booleans, and those of YAML 1.1, which etcd reads in its file.
 pub(super) fn boolean(text: &str) -> Result<bool, String> {
-    match plain(text).to_ascii_lowercase().as_str() {
+    match unquoted(text).to_ascii_lowercase().as_str() {
         "t" | "y" => Ok(true),
         "f" | "n" => Ok(false),
         _ => truth(text).map_err(|_| format!("`{}` is not true or false", text.escape_debug())),
@@ -14,7 +14,7 @@ pub(super) fn boolean(text: &str) -> Result<bool, String> {
 
 /// Parses an integer literal of Go, in which a leading 0 means octal. Helm writes large integers as `8.589934592e+09`.
 pub(super) fn integer(text: &str) -> Result<i64, String> {
-    let literal = plain(text).replace('_', "").to_ascii_lowercase();
+    let literal = unquoted(text).replace('_', "").to_ascii_lowercase();
     let digits = literal.strip_prefix(['-', '+']).unwrap_or(&literal);
     let prefixed = [("0x", 16), ("0o", 8), ("0b", 2), ("0", 8)]
         .into_iter()
@@ -35,10 +35,10 @@ pub(super) fn unsigned(text: &str) -> Result<u64, String> {
 /// Parses a duration such as `1h30m`, and rounds it up. A number without a unit counts `bare`, if there is one.
 pub(super) fn duration(text: &str, bare: Option<SignedDuration>) -> Result<Millis, String> {
     let wrong = || format!("`{}` is not a duration; write 500ms, 5s or 1h30m", text.escape_debug());
-    let nanos = match (plain(text).parse::<i64>(), bare) {
+    let nanos = match (unquoted(text).parse::<i64>(), bare) {
         (Ok(0), _) => 0,
         (Ok(count), Some(unit)) => unit.as_nanos() * i128::from(count),
-        _ => plain(text).parse::<SignedDuration>().map_err(|_| wrong())?.as_nanos(),
+        _ => unquoted(text).parse::<SignedDuration>().map_err(|_| wrong())?.as_nanos(),
     };
     let millis = u128::try_from(nanos).map_err(|_| wrong())?.div_ceil(1_000_000);
     u64::try_from(millis).map(Millis).map_err(|_| wrong())
@@ -46,7 +46,7 @@ pub(super) fn duration(text: &str, bare: Option<SignedDuration>) -> Result<Milli
 
 /// Splits a list whose items have no spaces.
 pub(super) fn words(text: &str) -> Vec<String> {
-    items(&plain(text)).into_iter().map(str::to_owned).collect()
+    items(unquoted(text)).into_iter().map(str::to_owned).collect()
 }
 
 /// Splits a list whose items, such as paths and common names, may have spaces.

@@ -284,7 +284,7 @@ impl Translation<'_> {
         })?;
         if counts_revisions == Some(true) {
             let Some(retention) = self.given.get(flag) else { return Ok(()) };
-            match notation::plain(&retention.text).parse::<u64>() {
+            match notation::unquoted(&retention.text).parse::<u64>() {
                 Ok(count) => self.own.retention = (count > 0).then_some(Retention::Revisions(count)),
                 // etcd takes the nanoseconds of a duration as the number, and so never compacts.
                 Err(_) => self.ignored.push(retention.source.clone()),

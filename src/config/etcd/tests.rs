@@ -299,7 +299,7 @@ fn a_file_that_cannot_be_read_is_refused_with_its_line() {
         ("cors: ['a',\ndata-dir: d\nname: b\n", "f:2: this is not YAML"),
         ("name: a\n---\nname: b", "f:3: the file has a second document"),
         ("name: a\n  b: c", "f:2: this is not YAML"),
-        ("ETCD_NAME=a", "this is a file of variables"),
+        ("ETCD_NAME=a", "f:1: etcd's file has lines such as"),
         ("name: {a: b}", "f:1: `name` is not a section"),
         (
             "initial-advertise-peer-urls: https://localhost:1\nlisten-peer-urls: https://localhost:1\n\

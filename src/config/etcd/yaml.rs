@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::rc::Rc;
 
-use notation::{decode, look_alike, plain, read_at_most};
+use notation::{decode, read_at_most, unquoted};
 use saphyr_parser::{Event, Parser, ScalarStyle, ScanError, StrInput};
 
 use super::given::Value;
@@ -69,9 +69,8 @@ pub(super) fn read(path: &Path) -> Result<File, String> {
 /// Parses the contents of the file at `path`.
 pub(crate) fn of_contents(bytes: &[u8], path: &Path) -> Result<File, String> {
     let file = decode(bytes).and_then(|text| {
-        let hinted = |(line, why): Failure| (line, why + &hint(text.lines().nth(line - 1).unwrap_or_default()));
         let indented = with_indented_continuations(&text);
-        parse(indented.as_deref().unwrap_or(&text), path).map_err(hinted)
+        parse(indented.as_deref().unwrap_or(&text), path)
     });
     file.map_err(|(line, why)| format!("{}:{line}: {why}", path.display()))
 }
@@ -263,8 +262,8 @@ pub(super) fn matters(flag: &str) -> bool {
 
 /// Returns the flag that a key of a section is named after.
 fn flag_of(section: &str, key: &str) -> String {
-    let key = plain(key);
-    let prefix = match (section, &*key) {
+    let key = unquoted(key);
+    let prefix = match (section, key) {
         (OF_CLIENTS, "allowed-cn" | "allowed-hostname") => "client-cert-",
         (OF_CLIENTS, "crl-file" | "skip-client-san-verification") => "client-",
         (OF_PEERS, "allowed-cn" | "allowed-hostname") => "peer-cert-",
@@ -287,19 +286,5 @@ pub(super) fn describe_place(flag: &str) -> String {
     match place_of(flag) {
         ("", key) => format!("its place is `{key}` at the top level"),
         (section, key) => format!("its place is `{key}` in the section `{section}`"),
-    }
-}
-
-/// Suggests the likely mistake in a line that cannot be read.
-fn hint(line: &str) -> String {
-    let start = line.trim_start();
-    match line.chars().find_map(look_alike) {
-        Some(letter) => format!("; the line contains {letter}"),
-        None if line.starts_with('\t') => "; indent with spaces, not tabs".to_owned(),
-        None if start.starts_with("ETCD_") || start.starts_with("export ") => {
-            "; this is a file of variables, which belongs into the environment".to_owned()
-        }
-        None if start.starts_with("```") => "; remove the lines with ```".to_owned(),
-        None => String::new(),
     }
 }

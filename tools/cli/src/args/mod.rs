@@ -14,7 +14,7 @@ use std::time::Duration;
 use clap::builder::{PathBufValueParser, TypedValueParser};
 use clap::{Args, Subcommand, ValueEnum};
 use client::Number;
-use notation::{duration, existing_or_intended, items, plain, variable_or_flag, Point};
+use notation::{duration, existing_or_intended, items, unquoted, variable_or_flag, Point};
 use protocol::{Sequence, SessionId};
 
 use crate::backup::BackupArgs;
@@ -735,6 +735,6 @@ pub(crate) fn directory() -> impl TypedValueParser<Value = PathBuf> {
 /// Splits the addresses without validating them. Only commands that use the addresses validate them, so that an invalid
 /// `RAFTKV_ENDPOINTS` cannot prevent a node from starting.
 fn parse_endpoints(text: &str, is_variable: bool) -> Result<Endpoints, String> {
-    let addresses = items(&plain(text)).into_iter().map(str::to_owned).collect();
+    let addresses = items(unquoted(text)).into_iter().map(str::to_owned).collect();
     Ok(Endpoints { addresses, is_variable, origin: is_variable.then(|| "RAFTKV_ENDPOINTS".to_owned()) })
 }

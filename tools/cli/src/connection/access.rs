@@ -10,7 +10,7 @@ use std::sync::{Mutex, OnceLock, PoisonError};
 
 use clap::Args;
 use client::{Access, Denial, Tls, TlsError};
-use notation::{decode, existing_or_intended, plain, truth, variable_or_flag};
+use notation::{decode, existing_or_intended, truth, unquoted, variable_or_flag};
 
 use crate::connection::password;
 use crate::output::report::Report;
@@ -205,7 +205,7 @@ impl AccessArgs {
         }
         if let Some(name) = &self.tls_server_name {
             tls = tls
-                .with_server_name(&plain(name))
+                .with_server_name(unquoted(name))
                 .map_err(|error| Report::usage(format!("{}: {error}", self.name("tls-server-name"))))?;
         }
         Ok(Some(tls))
@@ -222,7 +222,7 @@ impl AccessArgs {
             }
             return Ok(None);
         };
-        let user = crate::security::user::parse_name(&plain(user))
+        let user = crate::security::user::parse_name(unquoted(user))
             .map_err(|why| Report::usage(format!("{}: {why}", self.name("user"))))?;
         let password = match (&self.password_file, variable) {
             (Some(file), _) => password::from_file(&self.name("password-file"), file)?,
@@ -255,7 +255,7 @@ pub(super) fn invalid(flag: &str, path: &Path, why: impl std::fmt::Display) -> R
 }
 
 fn parse_truth(text: &str, _: bool) -> Result<bool, String> {
-    truth(&plain(text)).map_err(|_| format!("`{text}` is neither true nor false"))
+    truth(text).map_err(|_| format!("`{text}` is neither true nor false"))
 }
 
 /// Returns the error code of a denial, for scripts.

@@ -8,7 +8,7 @@ use std::time::Duration;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args};
 use client::{Access, Tls, TlsError};
-use notation::{duration, items, plain};
+use notation::{duration, items, unquoted};
 
 use super::access::{invalid, read_pem};
 use super::password;
@@ -105,7 +105,7 @@ impl EtcdctlArgs {
         let tls = tls(matches, endpoints.contains("https://"))?;
         let scheme = if tls.is_some() { "https" } else { "http" };
         let urls: Vec<String> =
-            items(&plain(&endpoints)).into_iter().map(|endpoint| url(endpoint, scheme)).collect::<Result<_, _>>()?;
+            items(unquoted(&endpoints)).into_iter().map(|endpoint| url(endpoint, scheme)).collect::<Result<_, _>>()?;
         if urls.is_empty() {
             return Err(Report::usage("no endpoints; write for example --endpoints https://10.0.0.1:2379"));
         }

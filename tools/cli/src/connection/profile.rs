@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use clap::parser::ValueSource;
 use clap::ArgMatches;
-use notation::{decode, items, not_toml, set_variable_of};
+use notation::{decode, items, set_variable_of};
 use toml::de::{DeTable, DeValue};
 
 use crate::args::{Endpoints, Globals};
@@ -115,7 +115,7 @@ fn parse(text: &str) -> Result<Settings, (usize, String)> {
     let line = |offset: usize| 1 + text.bytes().take(offset).filter(|byte| *byte == b'\n').count();
     let table = DeTable::parse(text).map_err(|error| {
         let offset = error.span().unwrap_or_default().start;
-        (line(offset), not_toml(text, offset, error.message()))
+        (line(offset), format!(r#"this is not TOML: {}; write lines such as `user = "alice"`"#, error.message()))
     })?;
     let mut settings = Settings::new();
     for (key, value) in table.get_ref() {

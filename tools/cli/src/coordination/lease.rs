@@ -221,9 +221,9 @@ pub(crate) fn ttl(text: &str) -> Result<u64, String> {
 /// Parses a duration into milliseconds. A number without a unit means seconds.
 pub(crate) fn millis(text: &str) -> Result<u64, String> {
     use notation::Notation as _;
-    let typed = notation::plain(text);
+    let typed = notation::unquoted(text);
     let is_bare = !typed.is_empty() && typed.bytes().all(|byte| byte.is_ascii_digit() || b"_ .".contains(&byte));
-    let read = if is_bare { Millis::read(&format!("{typed}s")) } else { Millis::read(&typed) };
+    let read = if is_bare { Millis::read(&format!("{typed}s")) } else { Millis::read(typed) };
     match read {
         Ok(Millis(ms)) => Ok(ms),
         Err(_) => Err(format!("`{typed}` is not a time; write 30s, 5m or 2h")),

@@ -5,7 +5,6 @@ use std::cell::Cell;
 use std::fmt;
 use std::io::Read;
 
-use notation::look_alike;
 use serde::de::{Deserialize, DeserializeSeed, Deserializer, Error as _, MapAccess, SeqAccess, Visitor};
 use serde_json::error::Category;
 use serde_json::Value;
@@ -23,9 +22,6 @@ const BESIDE_LIST: &[&str] = &[HEADER, "count", "more"];
 
 /// The maximum number of fields in an object; far more than any valid record has.
 const FIELDS_MAX: usize = 64;
-
-/// The number of bytes of an object that are kept for explaining a syntax error.
-const EXPLAINED_BYTES_MAX: usize = 4096;
 
 /// An object's fields, in input order.
 #[derive(Clone, Debug, PartialEq)]
@@ -101,36 +97,23 @@ pub(super) type Take<'a> = &'a mut dyn FnMut(Fields) -> Result<(), Fault>;
 pub(super) fn read(letters: &mut TextReader<impl Read>, take: Take<'_>) -> Result<(), Fault> {
     let place = letters.place();
     place.begin_record();
-    let begins = letters.ahead();
-    let begins = begins[..begins.len().min(EXPLAINED_BYTES_MAX)].to_vec();
     let refused = Cell::new(None);
     // The parser passes on only the text of an error, so the fault itself goes around it.
     let mut take = |fields: Fields| take(fields).inspect_err(|fault| refused.set(Some(fault.clone())));
     let object = Object { place: &place, take: &mut take, may_hold_list: true };
     let read = object.deserialize(&mut serde_json::Deserializer::from_reader(letters));
-    read.map_err(|error| refused.take().unwrap_or_else(|| fault(&error, &place, &begins)))
+    read.map_err(|error| refused.take().unwrap_or_else(|| fault(&error, &place)))
 }
 
 /// Converts a parser error into a fault, replacing the parser's position with the input's line number.
-fn fault(error: &serde_json::Error, place: &Position, begins: &[u8]) -> Fault {
+fn fault(error: &serde_json::Error, place: &Position) -> Fault {
     let words = error.to_string();
     let words = words.strip_suffix(&format!(" at line {} column {}", error.line(), error.column())).unwrap_or(&words);
     match error.classify() {
         Category::Io => Fault::new(place.line_ahead(), words),
         Category::Data => Fault::new(place.line(), words),
         Category::Eof => Fault::new(place.line_of_gap(), "the object is not closed: the input was cut off"),
-        Category::Syntax => Fault::new(place.line_of_gap(), format!("not JSON: {words}{}", hint(error, begins))),
-    }
-}
-
-/// Returns a hint if parsing failed at a commonly mistyped character, such as a single or typographic quote.
-fn hint(error: &serde_json::Error, begins: &[u8]) -> String {
-    let line = begins.split(|byte| *byte == b'\n').nth(error.line().saturating_sub(1));
-    let rest = line.and_then(|line| line.get(error.column().checked_sub(1)?..)).unwrap_or_default();
-    match String::from_utf8_lossy(rest).chars().next() {
-        Some('\'') => ", but found '; JSON strings use \"".to_owned(),
-        Some(letter) => look_alike(letter).map_or_else(String::new, |letter| format!(", but found {letter}")),
-        None => String::new(),
+        Category::Syntax => Fault::new(place.line_of_gap(), format!("not JSON: {words}")),
     }
 }
 
