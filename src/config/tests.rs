@@ -357,7 +357,7 @@ fn a_file_is_read_as_utf8_or_by_its_byte_order_mark() {
         assert_eq!(load(bytes).expect("valid").name, "Zoë");
     }
     let error = refused(load(b"id = 0\ndata = \"d\"\nname = \"Zo\xeb\"\n"));
-    assert!(error.contains("raftkv.toml:3: the byte 0xEB is not UTF-8"), "{error}");
+    assert!(error.contains("raftkv.toml:3: the text is not valid UTF-8"), "{error}");
 }
 
 #[test]

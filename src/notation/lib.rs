@@ -23,9 +23,9 @@ mod truth;
 mod unprintable;
 
 pub use clients::{selection, Limits};
-pub use encoding::Encoding;
+pub use encoding::{decode, Decoder};
 pub use environment::{forget_empty_variables, forget_variables_of_clients, set_variable_of};
-pub use file::{decode, read_at_most};
+pub use file::read_at_most;
 pub use flag::{variable_or_flag, FlagReader};
 pub use list::items;
 pub use log_file::{log_file_options, restrict_log_file};

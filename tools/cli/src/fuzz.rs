@@ -38,7 +38,8 @@ fn as_csv(key: &[u8], value: &[u8]) -> Option<String> {
     if key.eq_ignore_ascii_case(b"key") && value.eq_ignore_ascii_case(b"value") {
         return None;
     }
-    let escaped = |cell| str::from_utf8(cell).ok().map(|cell| cell.replace('"', "\"\""));
+    let escaped =
+        |cell| str::from_utf8(cell).ok().filter(|cell| !cell.contains('\0')).map(|cell| cell.replace('"', "\"\""));
     Some(format!("key,value\n\"{}\",\"{}\"", escaped(key)?, escaped(value)?))
 }
 

@@ -11,26 +11,13 @@ pub fn sections<T: PemObject>(bytes: &[u8], what: &str) -> Result<Vec<T>, String
     // Go's programs take any label that ends with `PRIVATE KEY`, so tools have made these up.
     let text = text.replace("ECDSA PRIVATE KEY", "PRIVATE KEY").replace("ED25519 PRIVATE KEY", "PRIVATE KEY");
     let text: String = text.split(['\r', '\n']).flat_map(|line| [line.trim(), "\n"]).collect();
-    let is_damaged = match T::pem_slice_iter(text.as_bytes()).collect::<Result<Vec<T>, _>>() {
+    // The parser's own errors quote lines.
+    let why = match T::pem_slice_iter(text.as_bytes()).collect::<Result<Vec<T>, _>>() {
         Ok(sections) if !sections.is_empty() => return Ok(sections),
-        sections => sections.is_err(),
+        Ok(_) => format!("it contains no {what} in PEM"),
+        Err(_) => "a PEM section is cut off or damaged".to_owned(),
     };
-    let is_one_line = |line: &str| line.contains("-----BEGIN") && line.contains("-----END");
-    let why = match bytes {
-        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [_, 0, _, 0, ..] | [0, _, 0, ..] => {
-            "it is UTF-16 or UTF-32; save it as UTF-8"
-        }
-        [0x30, ..] if std::str::from_utf8(bytes).is_err() => "it is DER or PKCS#12; convert it to PEM",
-        _ if text.contains("ENCRYPTED") => "it has a passphrase; remove that with `openssl pkey`",
-        _ if text.contains("-----\\n") || text.contains("-----\\r") => {
-            "it has `\\n` in place of line ends; `printf %b` restores them"
-        }
-        _ if text.lines().any(is_one_line) => "its line ends are missing; copy it again, and quote it in the shell",
-        _ if text.starts_with("LS0tLS1CRUdJTi") => "it is PEM wrapped in base64; `base64 -d` unwraps it",
-        _ if is_damaged => "a PEM section is cut off or damaged; copy the file again",
-        _ => return Err(format!("it contains no {what} in PEM")),
-    };
-    Err(why.to_owned())
+    Err(format!("{why}; use a whole PEM file with its line ends and without a passphrase, not DER, PKCS#12 or UTF-16"))
 }
 
 /// Returns the first private key. As in Go, its contents decide about its format, because labels are often wrong.
@@ -72,12 +59,15 @@ mod tests {
     }
 
     #[test]
-    fn the_cause_is_named_for_text_that_has_passed_through_a_variable() {
-        let wrapped = "LS0tLS1CRUdJTiBDRVJUSUZJQ0FURS0tLS0tCg==".to_owned();
-        for (text, cause) in
-            [(ONE.replace('\n', " "), "line ends are"), (ONE.replace('\n', "\\n"), "printf"), (wrapped, "base64")]
-        {
-            assert!(count(&text).is_err_and(|why| why.contains(cause)), "{text}");
+    fn text_that_has_lost_its_line_ends_is_refused_and_not_quoted() {
+        for text in [ONE.replace('\n', " "), ONE.replace('\n', "\\n")] {
+            assert!(count(&text).is_err_and(|why| why.contains("line ends") && !why.contains("AAAA")), "{text}");
         }
+    }
+
+    #[test]
+    fn surrounding_text_is_ignored_in_any_code_page() {
+        let bytes = [b"friendlyName: Z\xfcrich\n", ONE.as_bytes()].concat();
+        assert!(super::sections::<CertificateDer<'static>>(&bytes, "certificate").is_ok());
     }
 }

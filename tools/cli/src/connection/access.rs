@@ -195,10 +195,10 @@ impl AccessArgs {
             }
             return Ok(None);
         };
-        let mut tls = Tls::new(&read_pem(&ca_name, ca)?).map_err(|error| invalid(&ca_name, ca, error))?;
+        let mut tls = Tls::new(&read(&ca_name, ca)?).map_err(|error| invalid(&ca_name, ca, error))?;
         if let Some((certificate, key)) = self.tls_cert.as_ref().zip(self.key_file()) {
-            let chain = read_pem(&cert_name, certificate)?;
-            tls = tls.with_certificate(&chain, &read_pem(&key_name, &key)?).map_err(|error| match error {
+            let chain = read(&cert_name, certificate)?;
+            tls = tls.with_certificate(&chain, &read(&key_name, &key)?).map_err(|error| match error {
                 TlsError::Key(_) => invalid(&key_name, &key, error),
                 _ => invalid(&cert_name, certificate, error),
             })?;
@@ -244,10 +244,10 @@ pub(crate) fn read(flag: &str, path: &Path) -> Result<Vec<u8>, Report> {
     File::open(&path).and_then(|file| notation::read_at_most(file, 1)).map_err(|error| invalid(flag, &path, error))
 }
 
-/// Reads a PEM file and converts it to UTF-8. A binary file is returned unchanged, so that the PEM parser reports the error.
+/// Reads a PEM file for the commands that issue and revoke certificates, whose parsers need UTF-8 without a mark.
 pub(crate) fn read_pem(flag: &str, path: &Path) -> Result<Vec<u8>, Report> {
-    let bytes = read(flag, path)?;
-    Ok(decode(&bytes).map(|text| text.as_bytes().to_vec()).unwrap_or(bytes))
+    let text = decode(&read(flag, path)?).map_err(|(line, why)| invalid(flag, path, format!("line {line}: {why}")))?;
+    Ok(text.into_bytes())
 }
 
 pub(super) fn invalid(flag: &str, path: &Path, why: impl std::fmt::Display) -> Report {

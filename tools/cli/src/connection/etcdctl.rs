@@ -10,7 +10,7 @@ use clap::{ArgMatches, Args};
 use client::{Access, Tls, TlsError};
 use notation::{duration, items, unquoted};
 
-use super::access::{invalid, read_pem};
+use super::access::{self, invalid};
 use super::password;
 use crate::args::Globals;
 use crate::output::report::Report;
@@ -165,7 +165,7 @@ fn tls(matches: &ArgMatches, has_https: bool) -> Result<Option<Tls>, Report> {
     };
     let ca = ca.or_else(|| variable("SSL_CERT_FILE".to_owned())).or_else(of_system);
     let ca = ca.ok_or_else(|| Report::usage("TLS needs --cacert, the CA of etcd's certificates"))?;
-    let read = |file: &Given| read_pem(&file.source, Path::new(&file.text));
+    let read = |file: &Given| access::read(&file.source, Path::new(&file.text));
     let refuse = |file: &Given, error: TlsError| invalid(&file.source, Path::new(&file.text), error);
     let mut tls = Tls::new(&read(&ca)?).map_err(|error| refuse(&ca, error))?;
     // raftkv's other commands find the key beside the certificate, or in its file.

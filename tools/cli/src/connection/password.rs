@@ -46,7 +46,7 @@ pub(crate) fn from_line(source: &str, mut line: &[u8]) -> Result<Vec<u8>, Report
 }
 
 fn from_text(source: &str, bytes: &[u8]) -> Result<Vec<u8>, Report> {
-    from_line(source, decode(bytes).map_err(|_| invalid(source, "is neither UTF-8 nor UTF-16"))?.as_bytes())
+    from_line(source, decode(bytes).map_err(|(_, why)| invalid(source, &format!("cannot be read: {why}")))?.as_bytes())
 }
 
 fn invalid(source: &str, why: &str) -> Report {
@@ -68,11 +68,13 @@ mod tests {
 
     #[test]
     fn a_refusal_names_the_cause_and_nothing_of_the_password() {
+        let remedy = "save it as UTF-8, or as UTF-16 with a byte-order mark";
         for (saved, why) in [
             (&b"\n"[..], "is empty"),
             (b"a\nb", "has several lines"),
             (&[b'x'; 1025], "is too long"),
-            (b"p\xe4", "is neither UTF-8 nor UTF-16"),
+            (b"p\xe4", &format!("cannot be read: the text is not valid UTF-8; {remedy}")),
+            (b"p\0w\0", &format!("cannot be read: the text has a NUL; {remedy}")),
         ] {
             assert_eq!(from_text("f", saved).expect_err(why).what, format!("the password from f {why}"));
         }

@@ -106,7 +106,7 @@ type Settings = Vec<(&'static str, Vec<String>)>;
 fn read(name: &str, path: &Path) -> Result<Settings, Report> {
     let hint = format!("a profile is a TOML file with any of {}; `--profile none` ignores it", KEYS.join(", "));
     let bytes = access::read(name, path).map_err(|report| report.with_hint(&hint))?;
-    let parsed = decode(&bytes).map_err(|(line, why)| (line, why.to_string())).and_then(|text| parse(&text));
+    let parsed = decode(&bytes).and_then(|text| parse(&text));
     parsed.map_err(|(line, why)| Report::usage(format!("{}:{line}: {why}", path.display())).with_hint(&hint))
 }
 

@@ -33,12 +33,9 @@ pub(crate) fn parse_key(typed: &str) -> Result<Vec<u8>, Report> {
 /// Strips the line ending and byte-order mark from a single line of text. Returns `None` if there is nothing to strip or the input
 /// is not a line of text, such as a binary number whose last byte is 10.
 fn saved_line(given: &[u8]) -> Option<String> {
-    let (text, may_lack_end) = match given {
-        [0xef, 0xbb, 0xbf, text @ ..] => (std::str::from_utf8(text).ok()?.into(), true),
-        // A binary number may happen to start with a UTF-16 byte-order mark, so require a line ending too.
-        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => (decode(given).ok()?, false),
-        _ => (std::str::from_utf8(given).ok()?.into(), false),
-    };
+    let text = decode(given).ok()?;
+    // A binary number may happen to start with the shorter mark of UTF-16, so that needs a line ending too.
+    let may_lack_end = given.starts_with("\u{feff}".as_bytes());
     let line = match text.strip_suffix('\n') {
         Some(line) => line.strip_suffix('\r').unwrap_or(line),
         None if may_lack_end => &text,

@@ -272,8 +272,8 @@ impl Import<'_> {
 fn remedy(kind: FaultKind) -> &'static str {
     match kind {
         FaultKind::Format => {
-            "import reads JSON, CSV, and with --scan-rows the output of `raftkv scan`; save a table as CSV in UTF-8, \
-             with two columns and `key` and `value` as its first row"
+            "import reads JSON, CSV, and with --scan-rows the output of `raftkv scan`, plain or in gzip; save a table as \
+             CSV in UTF-8, with two columns and `key` and `value` as its first row"
         }
         FaultKind::Object => {
             r#"a record is {"key":"..","value":".."}, with {"b64":".."} for data that is not UTF-8; fix the line"#

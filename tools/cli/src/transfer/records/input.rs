@@ -1,4 +1,4 @@
-//! Opens the input file or pipe, and detects its format from the first bytes.
+//! Opens the input file or pipe, and decompresses gzip.
 
 use std::fs::File;
 use std::io::{self, Cursor, Read, Seek, SeekFrom};
@@ -7,27 +7,9 @@ use std::path::Path;
 
 use flate2::read::MultiGzDecoder;
 
-use super::{Fault, FaultKind};
+use super::Fault;
 
-/// Unsupported formats: the magic bytes, a description, and the command that converts the format to text.
-const OTHERS: &[(&[u8], &str, &str)] = &[
-    (&[0x28, 0xb5, 0x2f, 0xfd], "compressed with zstd", "zstd -dc"),
-    (&[0xfd, b'7', b'z', b'X', b'Z', 0], "compressed with xz", "xz -dc"),
-    (&[0x04, 0x22, 0x4d, 0x18], "compressed with lz4", "lz4 -dc"),
-    (&[0x1f, 0x9d], "compressed with compress", "gzip -dc"),
-    (&[0xff, 0xfe, 0, 0], "text in UTF-32", "iconv -f UTF-32 -t UTF-8"),
-    (&[0, 0, 0xfe, 0xff], "text in UTF-32", "iconv -f UTF-32 -t UTF-8"),
-    (b"7z\xbc\xaf\x27\x1c", "a 7z archive", "7z x -so"),
-];
 const GZIP: &[u8] = &[0x1f, 0x8b];
-/// Workbooks such as `.xlsx` and `.ods` are ZIP archives.
-const ZIP: &[u8] = b"PK\x03\x04";
-/// The container of `.xls` workbooks.
-const COMPOUND_FILE: &[u8] = &[0xd0, 0xcf, 0x11, 0xe0, 0xa1, 0xb1, 0x1a, 0xe1];
-/// The magic bytes of a raftkv snapshot.
-const SNAPSHOT: &[u8] = b"RKVSNAP\n";
-/// The length of the longest signature, which is that of bzip2.
-const MAGIC_BYTES: u64 = 10;
 
 /// A file or a pipe.
 #[derive(Debug)]
@@ -82,46 +64,12 @@ impl Input {
     }
 }
 
-/// How the expected text can begin.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Start {
-    /// With a bracket or a header.
-    Fixed,
-    /// With any printable key, even one that spells the signature of bzip2.
-    AnyKey,
-}
-
-/// Returns the text in `input`, decompressing gzip. Other known formats produce an error that names the format.
-pub(super) fn unpacked<'a>(mut input: impl Read + 'a, start: Start) -> Result<Box<dyn Read + 'a>, Fault> {
+/// Returns the text in `input`, decompressing gzip.
+pub(super) fn unpacked<'a>(mut input: impl Read + 'a) -> Result<Box<dyn Read + 'a>, Fault> {
     let mut head = Vec::new();
-    let read = (&mut input).take(MAGIC_BYTES).read_to_end(&mut head);
+    let read = (&mut input).take(GZIP.len() as u64).read_to_end(&mut head);
     read.map_err(|error| Fault::unread(&error))?;
-    let is_key = start == Start::AnyKey && head.iter().all(u8::is_ascii_graphic);
-    if let (Some(what), false) = (other_format(&head), is_key) {
-        return Err(Fault::new(1, what).with_kind(FaultKind::Format));
-    }
-    let is_gzip = head.starts_with(GZIP);
+    let is_gzip = head == GZIP;
     let whole = Cursor::new(head).chain(input);
     Ok(if is_gzip { Box::new(MultiGzDecoder::new(whole)) } else { Box::new(whole) })
-}
-
-/// Describes an input that begins with `head`, if it has a format that is not supported.
-fn other_format(head: &[u8]) -> Option<String> {
-    let (what, program) = match head {
-        _ if head.starts_with(SNAPSHOT) => {
-            return Some("the input is a raftkv snapshot; see `raftkv snapshot --help`".to_owned());
-        }
-        _ if head.starts_with(COMPOUND_FILE) => return Some("the input is a workbook".to_owned()),
-        _ if head.starts_with(ZIP) => {
-            return Some("the input is a workbook, or a ZIP archive that must be unpacked first".to_owned());
-        }
-        // `BZh` and the block size are plain text. The signature of the first block, or of the end, follows them.
-        [b'B', b'Z', b'h', b'1'..=b'9', rest @ ..]
-            if rest.starts_with(b"1AY&SY") || rest.starts_with(b"\x17rE8P\x90") =>
-        {
-            ("compressed with bzip2", "bzip2 -dc")
-        }
-        _ => OTHERS.iter().find(|(sign, ..)| head.starts_with(sign)).map(|(_, what, program)| (*what, *program))?,
-    };
-    Some(format!("the input is {what}; use `{program} FILE | raftkv ...`"))
 }

@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::io::{self, Read};
 use std::rc::Rc;
 
-use notation::Encoding;
+use notation::Decoder;
 
 use super::Fault;
 
@@ -69,14 +69,14 @@ impl Position {
 /// A reader that yields the text of `input` as UTF-8, byte by byte.
 pub(super) struct TextReader<R> {
     input: R,
-    encoding: Option<Encoding>,
-    /// Bytes not yet decoded: an incomplete character.
+    decoder: Decoder,
+    /// The buffer of one read.
     raw: Vec<u8>,
-    text: Vec<u8>,
+    text: String,
     next: usize,
     has_ended: bool,
-    /// The invalid byte that follows `text`, if decoding failed.
-    wrong: Option<u8>,
+    /// Why the input after `text` cannot be decoded.
+    wrong: Option<String>,
     place: Rc<Position>,
 }
 
@@ -88,9 +88,9 @@ impl<R: Read> TextReader<R> {
         place.begin_record();
         Self {
             input,
-            encoding: None,
-            raw: Vec::new(),
-            text: Vec::new(),
+            decoder: Decoder::default(),
+            raw: vec![0; CHUNK_BYTES],
+            text: String::new(),
             next: 0,
             has_ended: false,
             wrong: None,
@@ -112,12 +112,12 @@ impl<R: Read> TextReader<R> {
 
     /// Returns the buffered text that has not been consumed.
     pub(super) fn ahead(&self) -> &[u8] {
-        &self.text[self.next..]
+        &self.text.as_bytes()[self.next..]
     }
 
     /// Consumes `length` bytes of [`TextReader::ahead`].
     pub(super) fn skip_all(&mut self, length: usize) {
-        let passed = &self.text[self.next..self.next + length];
+        let passed = &self.ahead()[..length];
         match passed {
             // Without a line break, only the first and last bytes affect the position.
             [first, .., last] if !passed.contains(&b'\n') && !passed.contains(&b'\r') => {
@@ -137,26 +137,26 @@ impl<R: Read> TextReader<R> {
     /// Returns the next byte without consuming it, or `None` at the end of the input.
     pub(super) fn peek(&mut self) -> io::Result<Option<u8>> {
         while self.next == self.text.len() {
-            if let Some(byte) = self.wrong {
-                return Err(self.not_text(byte));
+            if let Some(why) = &self.wrong {
+                return Err(io::Error::new(io::ErrorKind::InvalidData, why.as_str()));
             }
             if self.has_ended {
                 return Ok(None);
             }
             self.fill()?;
         }
-        Ok(Some(self.text[self.next]))
+        Ok(Some(self.ahead()[0]))
     }
 
     /// Consumes the byte returned by [`TextReader::peek`].
     pub(super) fn skip(&mut self) {
-        self.place.pass(self.text[self.next]);
+        self.place.pass(self.ahead()[0]);
         self.next += 1;
     }
 
     /// Skips a byte-order mark. Concatenated files can have one in the middle.
     pub(super) fn skip_mark(&mut self) -> bool {
-        let is_mark = self.text[self.next..].starts_with(MARK);
+        let is_mark = self.ahead().starts_with(MARK);
         if is_mark {
             self.next += MARK.len();
         }
@@ -183,36 +183,15 @@ impl<R: Read> TextReader<R> {
     }
 
     fn fill(&mut self) -> io::Result<()> {
-        let held = self.raw.len();
-        self.raw.resize(held + CHUNK_BYTES, 0);
-        let read = self.input.read(&mut self.raw[held..]);
-        self.raw.truncate(held + read.as_ref().map_or(0, |read| *read));
-        match read {
+        let length = match self.input.read(&mut self.raw) {
             Err(error) if error.kind() == io::ErrorKind::Interrupted => return Ok(()),
-            read => self.has_ended = read? == 0,
-        }
-        if self.encoding.is_none() && self.raw.len() < Encoding::DETECTED_BY && !self.has_ended {
-            return Ok(());
-        }
-        let encoding = *self.encoding.get_or_insert_with(|| Encoding::of(&self.raw));
+            read => read?,
+        };
+        self.has_ended = length == 0;
         self.text.clear();
         self.next = 0;
-        let is_valid = encoding.convert(&mut self.raw, &mut self.text);
-        if !is_valid || self.has_ended {
-            self.wrong = self.raw.first().copied();
-        }
+        self.wrong = self.decoder.push(&self.raw[..length], self.has_ended, &mut self.text).err();
         Ok(())
-    }
-
-    fn not_text(&self, byte: u8) -> io::Error {
-        let words = match self.encoding {
-            Some(Encoding::Utf16 { .. }) => "the input starts as UTF-16, but this part is not valid UTF-16".to_owned(),
-            _ => format!(
-                "the byte {byte:02x} is not UTF-8; convert text in a legacy encoding, for example with \
-                 `iconv -f WINDOWS-1252 -t UTF-8`"
-            ),
-        };
-        io::Error::new(io::ErrorKind::InvalidData, words)
     }
 }
 

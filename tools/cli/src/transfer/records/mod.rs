@@ -1,5 +1,5 @@
 //! The record reader for `import` and `batch`. Accepts JSON lines, a JSON array or multi-line JSON, and for `import` also
-//! tables. The text is in UTF-8 or UTF-16, and may be compressed with gzip. Memory use is bounded.
+//! tables. The text is in UTF-8 or marked UTF-16, and may be compressed with gzip. Memory use is bounded.
 //!
 //! No format is guessed: JSON begins with a bracket, CSV with its header, and the rows of `scan` need an option.
 //!
@@ -23,7 +23,6 @@ use std::io::Read;
 
 pub(crate) use fields::Fields;
 pub(crate) use input::Input;
-use input::Start;
 use letters::TextReader;
 pub(crate) use pair::{Pair, Record};
 pub(crate) use rows::write as show_row;
@@ -100,10 +99,10 @@ type TakeRecord<'a> = &'a mut dyn FnMut(Record) -> Result<(), String>;
 /// Calls `take` for each record of `import`, stopping at the first error.
 pub(crate) fn each_record(input: impl Read, form: Form, take: TakeRecord<'_>) -> Result<(), Fault> {
     let Form::JsonOrCsv(leased) = form else {
-        let mut letters = TextReader::new(input::unpacked(input, Start::AnyKey)?);
+        let mut letters = TextReader::new(input::unpacked(input)?);
         return rows::read(&mut letters, take).map_err(|fault| fault.with_kind(FaultKind::ScanRow));
     };
-    let mut letters = TextReader::new(input::unpacked(input, Start::Fixed)?);
+    let mut letters = TextReader::new(input::unpacked(input)?);
     match skip_blanks(&mut letters).map_err(|fault| fault.with_kind(FaultKind::Format))? {
         None => Ok(()),
         Some(b'{' | b'[') => objects(&mut letters, &mut |fields| {
@@ -115,7 +114,7 @@ pub(crate) fn each_record(input: impl Read, form: Form, take: TakeRecord<'_>) ->
 
 /// Calls `take` for each JSON object, stopping at the first error.
 pub(crate) fn each_object(input: impl Read, take: &mut dyn FnMut(Fields) -> Result<(), String>) -> Result<(), Fault> {
-    let mut letters = TextReader::new(input::unpacked(input, Start::Fixed)?);
+    let mut letters = TextReader::new(input::unpacked(input)?);
     objects(&mut letters, &mut |fields| {
         let line = fields.line;
         take(fields).map_err(|what| Fault::new(line, what))
@@ -163,7 +162,7 @@ fn objects(letters: &mut TextReader<impl Read>, take: fields::Take<'_>) -> Resul
 fn skip_blanks(letters: &mut TextReader<impl Read>) -> Result<Option<u8>, Fault> {
     loop {
         match letters.peek().map_err(|error| letters.fault(&error))? {
-            Some(b' ' | b'\t' | b'\r' | b'\n' | RECORD_SEPARATOR | 0) => letters.skip(),
+            Some(b' ' | b'\t' | b'\r' | b'\n' | RECORD_SEPARATOR) => letters.skip(),
             Some(_) if letters.skip_mark() => {}
             next => return Ok(next),
         }
@@ -172,7 +171,7 @@ fn skip_blanks(letters: &mut TextReader<impl Read>) -> Result<Option<u8>, Fault>
 
 /// Parses `input` as a single JSON value, in any supported encoding. Objects with duplicate fields are rejected.
 pub(crate) fn one_value(input: impl Read) -> Result<Value, String> {
-    let unpacked = input::unpacked(input, Start::Fixed).map_err(|fault| fault.to_string())?;
+    let unpacked = input::unpacked(input).map_err(|fault| fault.to_string())?;
     let mut letters = TextReader::new(unpacked);
     if skip_blanks(&mut letters).map_err(|fault| fault.to_string())?.is_none() {
         return Err("the input is empty".to_owned());

@@ -49,20 +49,15 @@ fn encodings_and_line_ends_change_nothing() {
         ("byte-order mark", marked.clone().into_bytes()),
         ("UTF-16LE", utf16(&marked, u16::to_le_bytes)),
         ("UTF-16BE", utf16(&marked, u16::to_be_bytes)),
-        ("UTF-16LE without a mark", utf16(LINES, u16::to_le_bytes)),
-        ("UTF-16BE without a mark", utf16(LINES, u16::to_be_bytes)),
         ("CR LF", LINES.replace('\n', "\r\n").into_bytes()),
         ("CR alone", LINES.replace('\n', "\r").into_bytes()),
         ("no last line end", LINES.trim_end().into()),
         ("trailing blanks", LINES.replace('\n', " \t\n").into_bytes()),
-        ("padded with zeros", format!("{LINES}{}", "\0".repeat(5000)).into_bytes()),
         ("commas", LINES.replace("}\n", "},\n").into_bytes()),
         ("record separators (RFC 7464)", LINES.replace('{', "\x1e{").into_bytes()),
     ] {
         assert_eq!(pairs(&input), two([1, 2]), "{name}");
     }
-    let padded = format!("{}{LINES}", "\0".repeat(9 << 20));
-    assert_eq!(pairs(padded.as_bytes()), two([1, 2]));
     let blank_lines = LINES.replace('\n', "\r\n\r\n  \r\n");
     assert_eq!(pairs(blank_lines.as_bytes()), two([1, 4]));
     assert_eq!(pairs(b""), Ok(Vec::new()));
@@ -85,7 +80,7 @@ fn input_may_come_byte_by_byte() {
             Ok(one)
         }
     }
-    for input in [LINES.into(), utf16(LINES, u16::to_le_bytes)] {
+    for input in [LINES.into(), utf16(&format!("\u{feff}{LINES}"), u16::to_le_bytes)] {
         assert_eq!(pairs_in(DEFAULT, Slow(&input)), two([1, 2]));
     }
     let table = "\u{feff}key,value\r\na,1\r\n\r\n\"b\",\"\u{20ac}\u{1f600}\"\r\n";
@@ -93,7 +88,7 @@ fn input_may_come_byte_by_byte() {
 }
 
 #[test]
-fn gzip_is_read_and_other_compression_is_named() {
+fn gzip_is_read_and_other_formats_are_refused() {
     let packed = |text: &[u8]| {
         let mut packed = GzEncoder::new(Vec::new(), Compression::default());
         packed.write_all(text).expect("into memory");
@@ -104,17 +99,17 @@ fn gzip_is_read_and_other_compression_is_named() {
     let (first, second) = LINES.split_at(LINES.find('\n').expect("a line") + 1);
     assert_eq!(pairs(&[packed(first.as_bytes()), packed(second.as_bytes())].concat()), two([1, 2]));
     assert!(pairs(&whole[..whole.len() - 12]).is_err(), "half a file is not the whole");
-    for (head, word) in [
-        (&b"\x28\xb5\x2f\xfd...."[..], "zstd -dc"),
-        (b"\xfd7zXZ\0..", "xz -dc"),
-        (b"BZh91AY&SY....", "bzip2 -dc"),
-        (b"BZh9\x17rE8P\x90\0\0\0\0", "bzip2 -dc"),
-        (b"PK\x03\x04....", "a workbook, or a ZIP archive"),
-        (b"\xd0\xcf\x11\xe0\xa1\xb1\x1a\xe1\0\0", "a workbook"),
-        (b"\xff\xfe\0\0{\0\0\0", "UTF-32"),
-        (b"RKVSNAP\n\x01\0\0\0", "`raftkv snapshot --help`"),
+    for head in [
+        &b"\x28\xb5\x2f\xfd...."[..],
+        b"\xfd7zXZ\0..",
+        b"BZh91AY&SY....",
+        b"PK\x03\x04\x14\0",
+        b"\xd0\xcf\x11\xe0\xa1\xb1\x1a\xe1\0\0",
+        b"\xff\xfe\0\0{\0\0\0",
+        b"RKVSNAP\n\x01\0\0\0",
     ] {
-        assert!(wrong(head).contains(word), "{}", wrong(head));
+        assert_eq!(pairs(head).map_err(|fault| (fault.line, fault.kind)), Err((1, FaultKind::Format)), "{head:?}");
+        assert!(pairs_in(Form::ScanRows, head).is_err(), "{head:?}");
     }
 }
 
@@ -171,7 +166,7 @@ fn csv_is_read_with_each_separator_and_line_end() {
             for end in ["\n", "\r\n", "\r"] {
                 let table = [header, "a|1", "  ", "|", "\"b\"|\"\u{20ac}\u{1f600}\""].join(end).replace('|', separator);
                 assert_eq!(pairs(table.as_bytes()), two([2, 5]), "{table:?}");
-                assert_eq!(pairs(&utf16(&(table + end), u16::to_le_bytes)), two([2, 5]));
+                assert_eq!(pairs(&utf16(&format!("\u{feff}{table}{end}"), u16::to_le_bytes)), two([2, 5]));
             }
         }
     }
@@ -292,11 +287,23 @@ fn a_lease_is_treated_alike_in_every_format() {
 }
 
 #[test]
-fn an_older_encoding_is_named_with_its_line() {
-    let words = wrong(b"{\"key\":\"a\",\"value\":\"1\"}\n{\"key\":\"b\",\"value\":\"Caf\xe9\"}\n");
-    assert!(words.starts_with("line 2: the byte e9 is not UTF-8") && words.contains("iconv"), "{words}");
-    let words = wrong(b"key;value\r\na;1\r\n\xe9;2\r\n");
-    assert!(words.starts_with("line 3: the byte e9"), "{words}");
+fn text_that_cannot_be_decoded_or_has_a_nul_is_refused_with_its_line() {
+    let broken_surrogate = [&utf16("\u{feff}key,value\na,", u16::to_le_bytes), &b"\0\xd8\n\0"[..]].concat();
+    for (input, words) in [
+        (
+            &b"{\"key\":\"a\",\"value\":\"1\"}\n{\"key\":\"b\",\"value\":\"Caf\xe9\"}\n"[..],
+            "line 2: the text is not valid UTF-8",
+        ),
+        (b"key;value\r\na;1\r\n\xe9;2\r\n", "line 3: the text is not valid UTF-8"),
+        (b"key,value\na,Caf\xc3", "line 2: the text is not valid UTF-8"),
+        (&broken_surrogate, "line 2: the text is not valid UTF-16LE"),
+        (b"key,value\na,1\0\0", "line 2: the text has a NUL"),
+        (format!("{LINES}\0\0").as_bytes(), "line 3: the text has a NUL"),
+        (&utf16(LINES, u16::to_le_bytes), "line 1: the text has a NUL"),
+        (&utf16("key,value\na,1", u16::to_be_bytes), "line 1: the text has a NUL"),
+    ] {
+        assert!(wrong(input).starts_with(words), "{}", wrong(input));
+    }
 }
 
 #[test]
