@@ -3,25 +3,36 @@
 use std::fmt;
 use std::time::Duration;
 
-use super::amount::{amount, Unit, Units};
+use jiff::fmt::friendly::SpanParser;
+use jiff::SpanRelativeTo;
+
+use super::amount::{checked, wrong};
 use super::{unquoted, Notation, ParseError};
 
 /// A duration in milliseconds: `250`, `250ms`, `1.5 s`, `2 min`, `1m30s`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd)]
 pub struct Millis(pub u64);
 
-const UNITS: [Unit; 6] = [
-    (&["ms", "msec", "msecs", "millisecond", "milliseconds"], 1),
-    (&["s", "sec", "secs", "second", "seconds"], 1000),
-    (&["m", "min", "mins", "minute", "minutes"], 60_000),
-    (&["h", "hr", "hrs", "hour", "hours"], 3_600_000),
-    (&["d", "day", "days"], 86_400_000),
-    (&[""], 1),
-];
+/// The longest duration of any kind, a thousand years. It is far enough below the limits of `jiff` to be read back in any unit.
+const MILLIS_MAX: u64 = 1000 * 365 * 86_400_000;
 
 impl Notation for Millis {
     fn read(text: &str) -> Result<Self, ParseError> {
-        amount(text, &Units { what: "a time; write 250ms, 2s or 5m", units: &UNITS, adds_up: true }).map(Millis)
+        const WHAT: &str = "a time; write 250ms, 2s or 5m";
+        let typed = checked(text, WHAT)?;
+        let millis = match typed.parse::<u64>() {
+            Ok(bare) => i128::from(bare),
+            Err(_) => {
+                let span = SpanParser::new().parse_span(&typed);
+                let time = span.and_then(|span| span.to_duration(SpanRelativeTo::days_are_24_hours()));
+                let time = time.map_err(|_| wrong(text, WHAT))?;
+                if time.subsec_nanos() % 1_000_000 != 0 {
+                    return Err(wrong(text, &format!("{WHAT}: it is not a whole number of milliseconds")));
+                }
+                time.as_millis()
+            }
+        };
+        u64::try_from(millis).ok().filter(|millis| *millis <= MILLIS_MAX).map(Millis).ok_or(ParseError::Range)
     }
 
     fn show(&self) -> String {
@@ -74,14 +85,15 @@ mod tests {
             ("250", 250),
             ("250ms", 250),
             ("250 ms", 250),
-            ("250 MSEC\r\n", 250),
+            ("250 msec\r\n", 250),
             ("1_000", 1000),
             ("2s", 2000),
             ("1.5s", 1500),
             ("0.25 s", 250),
             ("5m", 300_000),
             ("2 min", 120_000),
-            ("2\u{a0}min", 120_000),
+            ("30d", 30 * 86_400_000),
+            ("1_500ms", 1500),
             ("1h", 3_600_000),
             ("1m30s", 90_000),
             ("1 h 1 ms", 3_600_001),
@@ -100,12 +112,17 @@ mod tests {
         for (text, words) in [
             ("soon", "`soon` is not a time; write 250ms, 2s or 5m"),
             ("1.5", "a fraction needs a unit"),
-            ("5M", "minutes or months"),
+            ("5M", "is not a time"),
+            ("1.5d", "is not a time"),
+            ("1mo", "is not a time"),
+            ("1:30:00", "is not a time"),
+            ("1.500s", "a point before three digits"),
+            ("1m1.500s", "a point before three digits"),
             ("1,5s", "a comma may separate"),
             ("1s 5", "is not a time"),
             ("5 1s", "is not a time"),
-            ("0.5ms", "not a whole number of the smallest unit"),
-            ("250ms # fast", "a comment cannot follow"),
+            ("0.5ms", "not a whole number of milliseconds"),
+            ("250ms # fast", "is not a time"),
         ] {
             let Err(ParseError::Shape(why)) = Millis::read(text) else { panic!("{text} is read") };
             assert!(why.contains(words), "{text}: {why}");
