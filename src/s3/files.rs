@@ -1,14 +1,22 @@
-//! Reads files for the library of AWS's logins. That library is stricter about profiles than raftkv has been, so it
-//! gets their two files in a regular form. `[NAME]` equals `[profile NAME]`, settings may be indented, and other
-//! lines are skipped.
+//! Reads files in the INI format of AWS's tools. The library of AWS's logins has a parser of its own, but that refuses
+//! indented settings, and cannot tell a missing profile from an empty one. So it gets the two files of profiles in a
+//! regular form.
 
 use std::collections::BTreeMap;
+use std::fs::File;
+use std::path::Path;
 
-use reqsign_core::{Context, Error, FileRead, Result};
+use configparser::ini::Ini;
+use reqsign_core::{Context, Error, FileRead};
+
+const FILE_MIB_MAX: u64 = 16;
 
 type Sections = BTreeMap<String, BTreeMap<String, String>>;
 
-/// The paths of the files that have profiles.
+/// The section of the settings that stand before the first heading.
+pub(crate) const TOP: &str = "";
+
+/// The files that have profiles. Without `HOME`, they have no usual place.
 #[derive(Debug)]
 pub(crate) struct Files {
     config: Option<String>,
@@ -24,14 +32,24 @@ impl Files {
         }
     }
 
+    fn paths(&self) -> impl Iterator<Item = &String> {
+        self.config.iter().chain(&self.credentials)
+    }
+
+    /// Fails if a file exists but cannot be read. The library would take it for an empty one, and the requests would go
+    /// elsewhere or use another login.
+    pub(crate) fn require_readable(&self) -> Result<(), String> {
+        self.paths().filter(|path| Path::new(path).exists()).try_for_each(|path| read(path).map(drop))
+    }
+
     /// Fails if neither file has this profile or other section. The library would take it for an empty one.
-    pub(crate) fn require_section(&self, name: &str) -> std::result::Result<(), String> {
+    pub(crate) fn require_section(&self, name: &str) -> Result<(), String> {
         let mut searched = Vec::new();
-        for path in self.config.iter().chain(&self.credentials) {
-            match std::fs::read(path) {
-                Ok(bytes) if sections(&String::from_utf8_lossy(&bytes)).contains_key(name) => return Ok(()),
+        for path in self.paths() {
+            match read(path) {
+                Ok(sections) if sections.contains_key(name) => return Ok(()),
                 Ok(_) => searched.push(format!("{path} lacks it")),
-                Err(error) => searched.push(format!("cannot read {path}: {error}")),
+                Err(why) => searched.push(why),
             }
         }
         Err(if searched.is_empty() { "HOME is not set".to_owned() } else { searched.join(", and ") })
@@ -39,53 +57,52 @@ impl Files {
 }
 
 impl FileRead for Files {
-    async fn file_read(&self, path: &str) -> Result<Vec<u8>> {
-        let bytes =
-            std::fs::read(path).map_err(|error| Error::config_invalid(format!("cannot read {path}: {error}")))?;
+    async fn file_read(&self, path: &str) -> reqsign_core::Result<Vec<u8>> {
         let prefix = match Some(path) {
             path if path == self.config.as_deref() => "profile ",
             path if path == self.credentials.as_deref() => "",
-            _ => return Ok(bytes),
+            _ => {
+                return std::fs::read(path)
+                    .map_err(|error| Error::config_invalid(format!("cannot read {path}: {error}")))
+            }
         };
         let mut lines = Vec::new();
-        for (name, settings) in sections(&String::from_utf8_lossy(&bytes)) {
+        for (name, settings) in read(path).map_err(Error::config_invalid)?.iter().filter(|(name, _)| *name != TOP) {
             let is_profile = !name.starts_with("services ") && !name.starts_with("sso-session ");
             lines.push(format!("[{}{name}]\n", if is_profile { prefix } else { "" }));
-            lines.extend(settings.iter().map(|(key, value)| format!("{key}={value}\n")));
+            lines.extend(settings.iter().map(|(key, value)| format!("{key}={}\n", value.replace('\n', "\n  "))));
         }
         Ok(lines.concat().into_bytes())
     }
 }
 
-/// `[NAME]` and `[profile NAME]` are one section. Lines that are no settings of a section are skipped.
-pub(crate) fn sections(text: &str) -> Sections {
-    let is_key = |key: &str| !key.is_empty() && key.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
+fn read(path: &str) -> Result<Sections, String> {
+    let bytes = File::open(path).and_then(|file| notation::read_at_most(file, FILE_MIB_MAX));
+    let read = bytes.map_err(|error| error.to_string()).and_then(|bytes| sections(&bytes));
+    read.map_err(|why| format!("cannot read {path}: {why}"))
+}
+
+/// Parses a file as botocore does, in which a line that is indented further continues the setting before it. `[NAME]`
+/// and `[profile NAME]` are one section, and a key may follow a shell's `export`. An error quotes nothing.
+pub(crate) fn sections(bytes: &[u8]) -> Result<Sections, String> {
+    let text = notation::decode(bytes).map_err(|(line, why)| format!("line {line}: {why}"))?;
+    let mut ini = Ini::new_cs();
+    ini.set_default_section(TOP);
+    ini.set_multiline(true);
+    // A secret or a command may contain `#` and `;`.
+    ini.set_inline_comment_symbols(Some(&[]));
+    let is_key = |key: &str| key.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
     let mut sections = Sections::new();
-    let mut name = "";
-    // Indentation matters only below a key without a value, such as `s3 =`.
-    let mut group: Option<(String, usize)> = None;
-    for line in text.trim_start_matches('\u{feff}').lines() {
-        if let Some((heading, _)) = line.trim().strip_prefix('[').and_then(|rest| rest.split_once(']')) {
-            name = heading.trim().trim_start_matches("profile ").trim().trim_matches(['"', '\'']);
-            group = None;
-            // A profile exists even without settings.
-            if !name.is_empty() {
-                sections.entry(name.to_owned()).or_default();
+    // The parser's maps have no order, and the same spelling of a name must win each time.
+    for (heading, parsed) in BTreeMap::from_iter(ini.read(text)?) {
+        let name = heading.trim_start_matches("profile ").trim().trim_matches(['"', '\'']);
+        let settings = sections.entry(name.to_owned()).or_default();
+        for (key, value) in BTreeMap::from_iter(parsed) {
+            match (&Vec::from_iter(key.split_whitespace())[..], value) {
+                ([key] | ["export", key], Some(value)) if is_key(key) => _ = settings.insert(key.to_lowercase(), value),
+                _ => {}
             }
         }
-        let Some((key, value)) = line.split_once('=').filter(|(key, _)| !name.is_empty() && is_key(key.trim())) else {
-            continue;
-        };
-        let key = key.trim().to_lowercase();
-        let depth = line.len() - line.trim_start().len();
-        let settings = sections.entry(name.to_owned()).or_default();
-        if let Some((parent, _)) = group.as_ref().filter(|(_, outer)| depth > *outer) {
-            settings.entry(parent.clone()).or_default().extend(["\n  ", key.as_str(), "=", value]);
-        } else {
-            let is_blank = value.trim_start().chars().next().is_none_or(|first| "#;".contains(first));
-            group = is_blank.then(|| (key.clone(), depth));
-            settings.insert(key, value.to_owned());
-        }
     }
-    sections
+    Ok(sections)
 }

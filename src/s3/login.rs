@@ -2,8 +2,8 @@
 //!
 //! Only the configured login is used, so that a mistyped variable cannot make an archiver act with the role of its
 //! machine. The first login that is configured decides, and its failure is reported. The built-in metadata addresses of
-//! EC2 and ECS are called only with `--instance-role`, even if a profile names them as its source. A file that a
-//! variable names must be readable, unless variables give the keys, the region and the endpoint.
+//! EC2 and ECS are called only with `--instance-role`, even if a profile names them as its source. A file of profiles
+//! that exists, or that a variable names, must be readable, unless variables give the keys, the region and the endpoint.
 //!
 //! A login that is named but incomplete is an error, at the place where botocore reaches it:
 //!
@@ -25,6 +25,7 @@ use reqsign_aws_v4::{
 };
 use reqsign_core::{Context, ProvideCredentialDyn, SigningCredential as _};
 
+use crate::files::Files;
 use crate::host::context;
 use crate::http::Http;
 use crate::profile::check_named_profile;
@@ -94,6 +95,7 @@ impl Sources {
         if let Some(result) = ask(&EnvCredentialProvider::new()).or_else(in_environment) {
             return result;
         }
+        Files::of(context).require_readable().map_err(Failure::Usage)?;
         let load = |files: SharedConfig| block_on(files.load(context)).map_err(Failure::from);
         let profile = load(SharedConfig::new())?;
         let get = |setting: &str| profile.get(setting).filter(|value| !value.is_empty()).map(str::to_owned);
@@ -202,6 +204,12 @@ mod tests {
             assert_refused(key("", &profile, &[]), why);
             assert_eq!(key(&profile, "", &WHOLE_KEY).as_deref(), Ok("variable"), "it is not reached");
         }
+    }
+
+    #[test]
+    fn no_other_login_stands_in_for_an_unreadable_file() {
+        assert_refused(key(KEYS, "[\0d\0", &[]), ".aws/credentials: line 1: the text has a NUL");
+        assert_eq!(key(KEYS, "[\0d\0", &WHOLE_KEY).as_deref(), Ok("variable"), "it is not reached");
     }
 
     #[test]

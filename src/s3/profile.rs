@@ -24,9 +24,11 @@ impl Profile {
     pub(crate) fn load(context: Context) -> Result<Profile, Error> {
         let variable = |name: &str| context.env_var(name);
         let is_needed = !SUFFICIENT.iter().all(|names| names.iter().any(|name| variable(name).is_some()));
-        // The library takes a file that it cannot read for an empty one, and the requests would go elsewhere.
-        for path in FILE_VARIABLES.into_iter().filter_map(variable).filter(|_| is_needed) {
-            std::fs::read(&path).map_err(|error| Error::usage(format!("cannot read {path}: {error}")))?;
+        if is_needed {
+            for path in FILE_VARIABLES.into_iter().filter_map(variable) {
+                std::fs::read(&path).map_err(|error| Error::usage(format!("cannot read {path}: {error}")))?;
+            }
+            Files::of(&context).require_readable().map_err(Error::usage)?;
         }
         check_named_profile(&context).map_err(Error::usage)?;
         let load =
@@ -104,7 +106,7 @@ pub(crate) fn check_named_profile(context: &Context) -> Result<(), String> {
 fn of_s3(section: &reqsign_aws_v4::Profile, setting: &str) -> Option<String> {
     let groups = ["s3", "s3api"].into_iter().filter_map(|group| section.get(group));
     let mut pairs = groups.flat_map(str::lines).filter_map(|line| line.split_once('='));
-    pairs.find(|(name, _)| name.trim() == setting).map(|(_, value)| value.trim().to_owned())
+    pairs.find(|(name, _)| name.trim().eq_ignore_ascii_case(setting)).map(|(_, value)| value.trim().to_owned())
 }
 
 #[cfg(test)]
@@ -125,8 +127,8 @@ mod tests {
         for start in [
             "[minio]\n",
             "[profile minio] # ours\r\n  ",
-            "stray = 1\n[]\n[a[b]\nc = d\n [ minio ]\nno setting\nregion = a\n\t",
-            "[profile minio]\nendpoint_url = replaced\n[minio]\n",
+            "stray = 1\n[]\n[a[b]\nc = d\n [ minio ]\n\tno setting\n\tregion = a\n\t",
+            "\u{feff}[minio]\r\nEndpoint_URL = replaced\r\n[minio]\r\n",
             "[minio]\n  s3 =\n    ",
             "[minio]\ns3api =\n  ",
         ] {
@@ -160,6 +162,33 @@ mod tests {
         let config = "[default]\nservices = onw\n[services own]\ns3 =\n  endpoint_url = own";
         assert_eq!(url(config, "", &[]), None);
         assert_eq!(url(config, "", &[("AWS_ENDPOINT_URL", "set")]).as_deref(), Some("set/b"));
+    }
+
+    #[test]
+    fn a_file_in_its_usual_place_is_decoded_or_refused_but_never_empty() {
+        let text = "[default]\r\nendpoint_url = own\r\n";
+        let utf16 = |text: &str| Vec::from_iter(text.encode_utf16().flat_map(u16::to_le_bytes));
+        for name in [".aws/config", ".aws/credentials"] {
+            let (dir, context) = home("", "", &[]);
+            let path = dir.path().join(name);
+            let load = || Profile::load(context.clone()).map(|profile| profile.bucket_url("b"));
+            let assert_refused = |why: &str| {
+                let error = load().expect_err(why).to_string();
+                assert!(error.contains(&format!("{name}: {why}")), "{error}");
+            };
+            std::fs::write(&path, utf16(&format!("\u{feff}{text}"))).expect("written");
+            assert_eq!(load().as_deref(), Ok("own/b"));
+            for (bytes, why) in
+                [(utf16(text), "line 1"), (b"\n# Zo\xeb".into(), "line 2"), (b"\n\n[default".into(), "line 3")]
+            {
+                std::fs::write(&path, bytes).expect("written");
+                assert_refused(why);
+            }
+            std::fs::remove_file(&path).expect("removed");
+            assert!(load().is_ok(), "it may be missing");
+            std::fs::create_dir(&path).expect("created");
+            assert_refused("Is a directory");
+        }
     }
 
     #[test]

@@ -56,7 +56,7 @@ fn stored_location(text: &str) -> bool {
 /// Signs a request for a valid witness, but does not send it. No bucket or prefix may lead it away from the endpoint.
 fn has_place(witness: &Witness) -> bool {
     let Ok(place) = location::place_of(witness).inspect_err(assert_is_one_line) else { return false };
-    let key = key_file::parse("AWS_ACCESS_KEY_ID=id\nAWS_SECRET_ACCESS_KEY=secret").expect("it has a key");
+    let key = key_file::parse(b"AWS_ACCESS_KEY_ID=id\nAWS_SECRET_ACCESS_KEY=secret").expect("it has a key");
     let call = Call { method: "GET", name: Some("ticket"), ..Call::default() };
     let Ok(request) = place.request(call, &key) else { return false };
     let uri = request.uri();
@@ -72,7 +72,7 @@ fn has_place(witness: &Witness) -> bool {
 /// Reads a file with a key. The key must fit a header, and come back from a file that quotes it.
 fn key(text: &str) -> bool {
     let values = |key: Credential| [Some(key.access_key_id), Some(key.secret_access_key), key.session_token];
-    let Ok(found) = key_file::parse(text).map(values) else { return false };
+    let Ok(found) = key_file::parse(text.as_bytes()).map(values) else { return false };
     let [id, _, token] = &found;
     assert!(id.iter().chain(token).all(|value| value.bytes().all(|byte| byte.is_ascii_graphic())));
     let mut file = String::new();
@@ -82,19 +82,17 @@ fn key(text: &str) -> bool {
         let Some(quote) = ['"', '\''].into_iter().find(|quote| !value.contains(*quote)) else { return true };
         file += &format!("export AWS_{name}={quote}{value}{quote}\n");
     }
-    assert_eq!(key_file::parse(&file).map(values), Ok(found));
+    assert_eq!(key_file::parse(file.as_bytes()).map(values), Ok(found));
     true
 }
 
 /// Reads a file of AWS's profiles. No text may hide or change a section that follows it.
 fn profiles(text: &str) -> bool {
-    let mut found = sections(text);
+    let Ok(mut found) = sections(text.as_bytes()) else { return false };
     let has_settings = found.values().any(|settings| !settings.is_empty());
-    assert!(found.keys().all(|name| !name.is_empty() && !name.contains([']', '\n'])), "{found:?}");
-    found.entry("last".to_owned()).or_default().insert("region".to_owned(), "own".to_owned());
-    // The line break would take a final carriage return from the last value.
-    if !text.ends_with('\r') {
-        assert_eq!(sections(&format!("{text}\n[profile last]\n  region=own")), found);
+    assert!(found.keys().all(|name| !name.contains('\n')), "{found:?}");
+    if found.insert("last".to_owned(), [("region".to_owned(), "own".to_owned())].into()).is_none() {
+        assert_eq!(sections(format!("{text}\n[profile last]\n  region=own").as_bytes()), Ok(found));
     }
     has_settings
 }

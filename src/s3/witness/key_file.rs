@@ -8,6 +8,7 @@ use std::path::Path;
 use reqsign_aws_v4::Credential;
 
 use crate::error::Kind;
+use crate::files::{sections, TOP};
 use crate::Error;
 
 const BYTES_MAX: u64 = 64 << 10;
@@ -21,8 +22,8 @@ pub(super) fn read(path: &Path) -> Result<Credential, Error> {
         failed("unreadable credentials file", &format!("cannot be read: {error}; let the node's user read it"))
     })?;
     let key = match bytes.len() as u64 {
-        ..=BYTES_MAX => parse(&String::from_utf8_lossy(&bytes)),
-        _ => Err("is too large"),
+        ..=BYTES_MAX => parse(&bytes),
+        _ => Err("is too large".to_owned()),
     };
     key.map_err(|why| {
         let remedy = "write the lines AWS_ACCESS_KEY_ID=... and AWS_SECRET_ACCESS_KEY=... into it";
@@ -30,29 +31,21 @@ pub(super) fn read(path: &Path) -> Result<Credential, Error> {
     })
 }
 
-pub(super) fn parse(text: &str) -> Result<Credential, &'static str> {
-    let mut settings = Vec::new();
-    let mut is_in_default = true;
-    for line in text.trim_start_matches('\u{feff}').lines().map(str::trim) {
-        if let Some((heading, _)) = line.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
-            is_in_default = heading.trim().trim_start_matches("profile ").trim() == "default";
-        } else if let Some((name, value)) = line.split_once('=').filter(|_| is_in_default) {
-            let words = Vec::from_iter(name.split_whitespace());
-            if let [name] | ["export", name] = words[..] {
-                settings.push((name, unquoted(value)));
-            }
-        }
-    }
-    let get = |wanted: &str| {
-        let last = settings.iter().rev().find(|(name, _)| name.eq_ignore_ascii_case(wanted));
-        last.map(|(_, value)| (*value).to_owned()).filter(|value| !value.is_empty())
+pub(super) fn parse(bytes: &[u8]) -> Result<Credential, String> {
+    let sections = sections(bytes).map_err(|why| format!("has a fault in {why}"))?;
+    let get = |name: &str| {
+        let value = ["default", TOP].into_iter().find_map(|section| sections.get(section)?.get(name))?;
+        Some(unquoted(value).to_owned()).filter(|value| !value.is_empty())
     };
     let access_key_id = get("aws_access_key_id").ok_or("has no AWS_ACCESS_KEY_ID, at its top or under [default]")?;
     let secret_access_key = get("aws_secret_access_key").ok_or("has no AWS_SECRET_ACCESS_KEY")?;
     let session_token = get("aws_session_token");
     let fits_header = |value: &String| value.bytes().all(|byte| byte.is_ascii_graphic());
     if !session_token.iter().chain([&access_key_id]).all(fits_header) {
-        return Err("has a space or an invalid character in the key's id or token");
+        return Err("has a space or an invalid character in the key's id or token".to_owned());
+    }
+    if secret_access_key.contains('\n') {
+        return Err("has an indented line after the secret".to_owned());
     }
     Ok(Credential { access_key_id, secret_access_key, session_token, expires_in: None })
 }
@@ -76,10 +69,10 @@ mod tests {
             "AWS_ACCESS_KEY_ID=old\nAWS_ACCESS_KEY_ID=id # ours\nAWS_SECRET_ACCESS_KEY=s/+=#\n# AWS_SESSION_TOKEN=t",
             "\u{feff}export AWS_ACCESS_KEY_ID=\"id\"\r\nexport\tAWS_SECRET_ACCESS_KEY='s/+=#' # ours\r\nAWS_SESSION_TOKEN=\r\n",
         ] {
-            let key = parse(text).expect(text);
+            let key = parse(text.as_bytes()).expect(text);
             assert_eq!((&*key.access_key_id, &*key.secret_access_key, key.session_token), ("id", "s/+=#", None));
         }
-        let temporary = parse("AWS_ACCESS_KEY_ID=id\nAWS_SECRET_ACCESS_KEY=s\nAWS_SESSION_TOKEN=t==").expect("a key");
+        let temporary = parse(b"AWS_ACCESS_KEY_ID=id\nAWS_SECRET_ACCESS_KEY=s\nAWS_SESSION_TOKEN=t==").expect("a key");
         assert_eq!(temporary.session_token.as_deref(), Some("t=="));
     }
 
@@ -91,6 +84,9 @@ mod tests {
             ("[other]\naws_access_key_id = id\naws_secret_access_key = hunter2", "under [default]"),
             ("AWS_ACCESS_KEY_ID=hunter2\nAWS_SECRET_ACCESS_KEY=''", "no AWS_SECRET_ACCESS_KEY"),
             ("AWS_ACCESS_KEY_ID=id hunter2\nAWS_SECRET_ACCESS_KEY=s", "a space"),
+            ("AWS_ACCESS_KEY_ID=id\nAWS_SECRET_ACCESS_KEY=s\n hunter2", "an indented line"),
+            ("AWS_ACCESS_KEY_ID=id\nAWS_SECRET_ACCESS_KEY=hunter2\0", "line 2: the text has a NUL"),
+            ("[hunter2", "line 1"),
             (&"hunter2\n".repeat(10_000), "too large"),
         ] {
             std::fs::write(&file, text).expect("written");
