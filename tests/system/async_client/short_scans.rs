@@ -3,12 +3,11 @@
 use std::io::Write as _;
 use std::time::Duration;
 
-use client::{Client, Effect, Error, Index, Reason, Reply, ReplyBody, Request, ScanOptions, Settings, Status};
-use protocol::reply::ReplyHeader;
+use client::{Error, Reply, ReplyBody, Request, Status};
 use protocol::request::Scan;
 
-use super::{all, connect, connect_with, wait};
-use crate::harness::{raw, wait_until, Cluster, Proxy, LONG};
+use super::{all, connect, wait};
+use crate::harness::{raw, wait_until, Cluster, LONG};
 
 #[test]
 fn a_scan_that_ends_at_its_limit_needs_no_view_c305() -> Result<(), Error> {
@@ -54,36 +53,5 @@ fn only_a_request_that_says_so_ends_at_its_limit_c305() -> Result<(), Error> {
     let second = Scan { view, from: b"b", ..first };
     assert_eq!(ask(to_limit(second)), Ok((1, None, Vec::new())));
     wait_until(LONG, "the view is released", || ask(Request::Scan(second)) == Err(Status::ViewExpired));
-    Ok(())
-}
-
-/// The proxy refuses the request as a server of version 0.7.0 does.
-#[test]
-fn a_scan_with_a_limit_falls_back_at_an_older_server_c305() -> Result<(), Error> {
-    let cluster = Cluster::start("async-old-scan", 1);
-    let proxy = Proxy::hiding(&cluster.endpoints(), |incoming, client| {
-        let Request::ScanToLimit { .. } = incoming.request else { return true };
-        let header = ReplyHeader {
-            request: incoming.header.request,
-            status: Status::BadRequest,
-            reason: Reason::Unsupported,
-            effect: Effect::None,
-            revision: Index(0),
-        };
-        let mut refusal = Vec::new();
-        Reply { header, leader: None, body: ReplyBody::Empty, trailer: &[] }.encode(&mut refusal);
-        let _ = client.write_all(&refusal);
-        false
-    });
-    let kv = connect_with(&cluster, &proxy.address, LONG).0;
-    for key in ["a", "b", "c"] {
-        wait(kv.put(key, "").ttl(Duration::from_secs(3600)))?;
-    }
-    assert_eq!(wait(kv.scan_prefix("").limit(2))?.len(), 2);
-    let mut client =
-        Client::new(Settings { timeout: LONG, ..Settings::new(vec![proxy.address.clone()]) }).expect("a client");
-    let mut scan = client.scan(ScanOptions { limit: 2, ..ScanOptions::default() })?.with_expiry();
-    assert_eq!(scan.next().expect("a key")?.key, b"a");
-    assert!(scan.last_expiry().is_some_and(|expiry| expiry.left_ms > 0), "the older option is kept");
     Ok(())
 }

@@ -59,7 +59,6 @@ fn each_denial_is_named_by_clients_watches_and_fetches() {
     let (node, good) = (encrypted(&shell, "db1", Script::Leads), shell.app1(shell.tls()));
     let named = |name| shell.app1(shell.tls().with_server_name(name).expect(name));
     client(&[&node], &named("db1.example")).put(b"k", b"v").expect("a name of --host");
-    let login = Access::default().with_login("app1", b"x");
     for (node, access, denial, words) in [
         (&node, shell.app1(other.tls()), Denial::NodeAuthority, "from an unknown CA"),
         (&node, named("db2"), Denial::NodeName, "is for db1, db1.example, raftkv, localhost, 127.0.0.1"),
@@ -69,7 +68,6 @@ fn each_denial_is_named_by_clients_watches_and_fetches() {
         (&encrypted(&shell, "app1", Script::Leads), named("app1"), Denial::NodeCertificate, "cannot be accepted"),
         (&odd_node(&shell, "127.0.0.1", 2001), good.clone(), Denial::NodeCertificate, "has expired"),
         (&odd_node(&shell, "db2", 4000), good.clone(), Denial::NodeName, "is for db2, not for 127.0.0.1"),
-        (&plain(Script::Refuses(Status::BadRequest, Reason::UnknownKind)), login, Denial::Login, "has no users"),
     ] {
         let error = denied(&[&nobody.client(0), node, &nobody.client(1)], &access);
         assert_eq!((error.cause, error.denial(), error.endpoint.as_ref()), (Cause::Denied, Some(denial), Some(node)));

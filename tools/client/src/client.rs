@@ -219,7 +219,7 @@ impl Client {
     }
 
     /// Asks the node at `address` for a report on what the cluster holds or does, and returns its JSON. The queries are those of the admin
-    /// port's `/api/`, such as `clients`. An older node refuses them with [`Reason::Unsupported`](crate::Reason::Unsupported).
+    /// port's `/api/`, such as `clients`.
     pub fn diagnostics(&mut self, address: &str, query: &str) -> Result<String, Error> {
         let call = Call { only: self.pipeline.endpoint(address), ..Call::default() };
         let report = self.call(Request::Diagnostics { query }, call, |reply| match reply.body {

@@ -155,7 +155,6 @@ fn bare(name: &str) -> &str {
 pub(crate) fn check_login(reply: &Reply<'_>) -> io::Result<()> {
     let reason = reply.header.reason;
     let text = || match reply.body {
-        _ if reason == Reason::UnknownKind => "the node's version has no users".to_owned(),
         ReplyBody::Message(text) => text.to_owned(),
         _ => reason.to_string(),
     };

@@ -7,7 +7,7 @@ use protocol::format::{Hello, HelloReply, Purpose};
 use protocol::frame::Frame;
 use protocol::kind::Kind;
 use protocol::log_fetch::{LogFetch, LogPage};
-use protocol::reply::{Reason, Reply, ReplyBody};
+use protocol::reply::{Reply, ReplyBody};
 use protocol::snapshot::{Fetch, GoneReason, Transfer};
 use protocol::{Chain, EntryId, Index, Term};
 
@@ -46,8 +46,6 @@ pub struct SnapshotFetch {
 pub enum FetchError {
     /// The connection could not be opened or was lost. The download can resume on a new connection.
     Broken(io::Error),
-    /// The node runs an older version that sends snapshots only to other nodes.
-    Unsupported,
     /// The node refused the connection with this message.
     Refused(String),
     /// Access was denied. Contains the kind of denial and a description.
@@ -74,7 +72,6 @@ impl SnapshotFetch {
         let hello = Hello { purpose: Purpose::Snapshot, ..Hello::client() };
         match Connection::open(address, access, &hello, timeout)? {
             (connection, HelloReply::Accepted(_)) => Ok(Self { connection, timeout, asked: None }),
-            (_, HelloReply::Refused(refusal)) if refusal.reason == Reason::Unsupported => Err(FetchError::Unsupported),
             (_, HelloReply::Refused(refusal)) => Err(FetchError::Refused(refusal.text)),
         }
     }
@@ -117,8 +114,7 @@ impl SnapshotFetch {
         Ok(chunk.bytes.to_vec())
     }
 
-    /// Reads committed log entries. A connection that has asked for any can no longer download a snapshot. A node
-    /// before version 0.5.0 closes the connection.
+    /// Reads committed log entries. A connection that has asked for any can no longer download a snapshot.
     pub fn log(&mut self, fetch: &LogFetch<'_>) -> Result<LogPage, FetchError> {
         let mut out = Vec::new();
         fetch.encode(&mut out);
@@ -182,7 +178,6 @@ impl fmt::Display for FetchError {
                 io::ErrorKind::UnexpectedEof => write!(f, "it has closed the connection"),
                 _ => write!(f, "the connection failed: {error}"),
             },
-            FetchError::Unsupported => write!(f, "its version gives snapshots to other nodes only"),
             FetchError::Refused(text) => write!(f, "it refuses: {text}"),
             FetchError::Denied(denial, text) => write!(f, "no access: {text}; {}", denial.remedy()),
             FetchError::Gone { text, .. } => write!(f, "it does not send the snapshot: {text}"),

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use protocol::command::Command;
 use protocol::history::{HistoryAction, HistoryStatus};
-use protocol::reply::{Reason, Reply, ReplyBody};
+use protocol::reply::{Reply, ReplyBody};
 use protocol::request::Request;
 use protocol::timeline::Stamp;
 use protocol::watch::Happened;
@@ -77,7 +77,7 @@ impl Versions<'_> {
     }
 
     /// Returns the time and the author of the most recently returned version. Both are unknown without
-    /// [`Versions::with_stamps`], or if the server is too old to record them.
+    /// [`Versions::with_stamps`], or if the cluster has not recorded them.
     pub fn last_stamp(&self) -> &Stamp {
         &self.last_stamp
     }
@@ -88,12 +88,7 @@ impl Versions<'_> {
             Some(_) => Request::VersionsWithStamps { key, revision },
             None => Request::Versions { key, revision },
         };
-        let page = run(self.client.call(request, version_page));
-        let is_unsupported = page.as_ref().is_err_and(|error| error.reason == Reason::Unsupported);
-        if is_unsupported && self.stamps.take().is_some() {
-            return self.fetch(revision);
-        }
-        let page = page??;
+        let page = run(self.client.call(request, version_page))??;
         self.compacted = page.compacted;
         self.page = page.versions.into();
         self.stamps = self.stamps.take().map(|_| page.stamps.into());

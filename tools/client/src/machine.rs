@@ -17,7 +17,6 @@ use protocol::command::Command;
 use protocol::reply::{Effect, Reason, SessionTerms, Status};
 use protocol::{ClusterId, RequestId, Sequence, SessionId};
 
-use crate::denial::Denial;
 use crate::error::Cause;
 #[cfg(all(feature = "sabotage", debug_assertions))]
 use crate::sabotage::{forgets, keep_alive_waits};
@@ -556,7 +555,6 @@ impl Machine {
     }
 
     fn session_answered(&mut self, now: Time, answer: &Answer<'_>) {
-        let is_unknown = answer.status == Status::BadRequest && Denial::of(answer.reason).is_none();
         match (&answer.session, self.single.take()) {
             (Some(terms), Some(sequence)) if terms.id.is_single() => {
                 self.numbering = Numbering::Closed;
@@ -564,18 +562,6 @@ impl Machine {
                 self.waiting.extend(self.unnumbered.pop_front().map(|write| Operation { number, ..write }));
             }
             (Some(terms), _) => self.numbering.open(now, answer.cluster, terms),
-            // The node does not support single-write sessions: request an ordinary session.
-            (None, Some(_)) if is_unknown => {
-                self.numbering = Numbering::Closed;
-                self.unnumbered
-                    .iter_mut()
-                    .for_each(|write| (write.reason, write.cause) = (Reason::None, Cause::Deadline));
-            }
-            // The node does not support sessions: send writes unnumbered, which limits retries.
-            (None, _) if is_unknown => {
-                self.numbering = Numbering::Off;
-                self.waiting.append(&mut self.unnumbered);
-            }
             (None, _) => {
                 self.numbering = Numbering::Closed;
                 std::mem::take(&mut self.unnumbered).into_iter().for_each(|operation| self.fail(operation));

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use protocol::reply::{KeyExpiry, Reason, Reply, ReplyBody};
+use protocol::reply::{KeyExpiry, Reply, ReplyBody};
 use protocol::request::{self, ReadMode, Request, ViewId};
 use protocol::Index;
 
@@ -128,14 +128,14 @@ impl Scan<'_> {
     }
 
     /// Reads the keys as they were at `revision`, which needs history. Call this before reading the first key. Any node can continue such a
-    /// scan. It fails with [`Reason::Compacted`] as soon as the history no longer has the revision.
+    /// scan. It fails with [`Reason::Compacted`](crate::Reason::Compacted) as soon as the history no longer has the
+    /// revision.
     pub fn at(mut self, revision: Index) -> Self {
         self.pager.at = self.pager.revision.is_none().then_some(revision);
         self
     }
 
-    /// Returns the expiry of the most recently returned key. Returns `None` without [`Scan::with_expiry`], or if the server is too old to
-    /// report expiries.
+    /// Returns the expiry of the most recently returned key. Returns `None` without [`Scan::with_expiry`].
     pub fn last_expiry(&self) -> Option<KeyExpiry> {
         self.last_expiry
     }
@@ -151,7 +151,11 @@ impl Iterator for Scan<'_> {
                 Err(error) => return Some(Err(error)),
             };
             if self.pager.with_expiry {
-                self.expiries = KeyExpiry::of_page(page.items.len(), &page.trailer).unwrap_or_default().into();
+                let Ok(expiries) = KeyExpiry::of_page(page.items.len(), &page.trailer) else {
+                    self.pager.has_ended = true;
+                    return Some(Err(Error::unexpected("the page has invalid expiries")));
+                };
+                self.expiries = expiries.into();
             }
             self.page = page.items.into();
         }
@@ -183,10 +187,7 @@ impl<C: Caller> Pager<C> {
         if self.has_ended {
             return Ok(None);
         }
-        let mut answer = self.fetch().await;
-        while answer.as_ref().is_err_and(|error| error.reason == Reason::Unsupported) && self.fall_back() {
-            answer = self.fetch().await;
-        }
+        let answer = self.fetch().await;
         let had_view = self.view.take().is_some();
         self.has_ended = true;
         let (mut page, origin) = answer.map_err(|error| if had_view { error.of_next_page() } else { error })?;
@@ -211,11 +212,6 @@ impl<C: Caller> Pager<C> {
             count += page.count;
         }
         Ok((count, self.revision.unwrap_or_default()))
-    }
-
-    /// Gives up the newest option of a first page, which an older server has refused. Returns `false` if there is none.
-    fn fall_back(&mut self) -> bool {
-        self.revision.is_none() && (std::mem::take(&mut self.ends_at_limit) || std::mem::take(&mut self.with_expiry))
     }
 
     async fn collect(mut self) -> Result<(Vec<ScanItem>, Index), Error> {

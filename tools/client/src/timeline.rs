@@ -1,5 +1,5 @@
 //! The timeline of the history: the revision at a time, what each revision did, and how two revisions differ. All of
-//! this needs history, and a node of version 0.4.0 or later. Any node can serve any page.
+//! this needs history. Any node can serve any page.
 
 use std::collections::VecDeque;
 

@@ -64,8 +64,7 @@ impl Client {
         run(execute(self, transaction))
     }
 
-    /// Executes a transaction that does not [write](Transaction::writes) as a linearizable read, which any node serves without a log entry. Older
-    /// servers refuse this with [`Reason::Unsupported`].
+    /// Executes a transaction that does not [write](Transaction::writes) as a linearizable read, which any node serves without a log entry.
     pub fn read_transaction(&mut self, transaction: Transaction<'_>) -> Result<Decision, Error> {
         self.call(Request::ReadTransaction(transaction), Call::default(), decision)?
     }

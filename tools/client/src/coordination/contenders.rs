@@ -11,7 +11,7 @@
 
 use protocol::command::Operation;
 use protocol::locks::{self, LockKey};
-use protocol::reply::{Effect, Reason, Status};
+use protocol::reply::{Effect, Status};
 use protocol::request::Request;
 use protocol::transaction::{Action, CompareTarget, Comparison, Condition, Step, StepResult, TransactionBuilder};
 use protocol::{Index, SessionId};
@@ -145,10 +145,8 @@ async fn revision_if_oldest(
     let before = CompareTarget::CreateRevision(Index(token.0.saturating_sub(1)));
     let none_is_older = Condition { key: &line.from, fact: before, is: Comparison::Greater }.up_to(&line.to);
     let mut check = only_if(&[keys::is_held(key, token), none_is_older], &[]);
-    match caller.ask(Request::ReadTransaction(check.transaction()), Call::default(), decision).await {
-        Err(error) if error.reason == Reason::Unsupported => Ok(None),
-        answer => answer?.0.map(|decision| decision.held.then_some(decision.revision)),
-    }
+    let (decision, _) = caller.ask(Request::ReadTransaction(check.transaction()), Call::default(), decision).await?;
+    decision.map(|decision| decision.held.then_some(decision.revision))
 }
 
 /// Returns the place of a contender among `contenders`, which were read at `revision` from a range with its key.
@@ -194,11 +192,7 @@ async fn with_their_named_leases(caller: &mut impl Caller, keys: &[(ScanItem, u6
         check.condition(Condition { key, fact: CompareTarget::LeaseName(*lease), is: Comparison::Equal });
         checks.then(Step::new(Action::Nested(check.transaction())));
     }
-    let decision = match caller.ask(Request::ReadTransaction(checks.transaction()), Call::default(), decision).await {
-        // A server that does not know the request has no named leases either.
-        Err(error) if error.reason == Reason::Unsupported => return Ok(Vec::new()),
-        answer => answer?.0?,
-    };
+    let decision = caller.ask(Request::ReadTransaction(checks.transaction()), Call::default(), decision).await?.0?;
     let results = decision.results().ok_or_else(|| Error::unexpected("a read has no results"))?;
     let checked = keys.iter().zip(results).filter(|(_, result)| *result == StepResult::Nested { held: true });
     Ok(checked.map(|((item, _), _)| item.clone()).collect())

@@ -58,8 +58,7 @@ impl SafeTime {
     }
 
     /// Records that the lease had the time `left` at `asked`. The margin is a tenth of the TTL however little is left.
-    /// That gives the holder time to stop before the next one starts, and covers clocks that run at different rates, and
-    /// log time that runs up to 10% fast on older servers.
+    /// That gives the holder time to stop before the next one starts, and covers clocks that run at different rates.
     pub(crate) fn extend(&mut self, asked: Duration, left: Duration) {
         self.until = self.until.max(asked.saturating_add(left.saturating_sub(self.ttl / 10)));
     }

@@ -114,7 +114,7 @@ impl Cursor {
     pub(crate) fn refusal(reply: &Reply<'_>, address: &str) -> Error {
         let message = if let ReplyBody::Message(text) = reply.body { text.to_owned() } else { String::new() };
         let (status, reason) = (reply.header.status, reply.header.reason);
-        // Report a refusal without a reason as unsupported. A server that predates watches reports an unknown kind instead.
+        // Report a refusal without a reason as unsupported.
         let reason = if reason == Reason::None { Reason::Unsupported } else { reason };
         let error = Error::new(status, Effect::None, Cause::Answered, message);
         Error { reason, endpoint: Some(address.to_owned()), attempts: 1, ..error }

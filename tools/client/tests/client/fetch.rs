@@ -1,4 +1,4 @@
-//! Snapshot downloads from nodes that are older or send unexpected replies.
+//! Snapshot downloads from nodes that refuse them or send unexpected replies.
 #![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "a node on loopback")]
 
 use std::io::{Read, Write};
@@ -43,11 +43,11 @@ fn chunk(offset: u64, total: u64, bytes: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn a_node_of_the_first_version_is_recognised() {
-    let text = "this port is for clients; peers have another one";
+fn a_refusal_is_reported_in_the_words_of_the_node() {
+    let text = "this port is for peers; clients must use the client port";
     let refused = reply(&HelloReply::Refused(Refusal::new(Reason::Unsupported, text)));
     let error = SnapshotFetch::open(&node(vec![refused]), TIMEOUT).expect_err("it refuses");
-    assert!(matches!(error, FetchError::Unsupported), "{error}");
+    assert_eq!(error.to_string(), format!("it refuses: {text}"));
 }
 
 #[test]

@@ -274,13 +274,12 @@ fn writes_wait_for_a_session_and_report_why_none_opened() {
 }
 
 #[test]
-fn writes_are_unnumbered_if_the_node_has_no_sessions() {
+fn a_write_is_not_sent_without_the_session_that_a_node_has_refused() {
     let mut rig = Rig::connected();
     let asked = own(&rig.submit(1, Kind::Write), Own::OpenSession);
-    let sent = one(&rig.reply(asked, Status::BadRequest, Reason::UnknownKind));
-    assert_eq!(sent.number, None);
-    let end = failure(&rig.close(sent.connection, sent.request));
-    assert_eq!((end.status, end.cause), (Status::Unknown, Cause::ConnectionLost), "today's rules");
+    let end = failure(&rig.reply(asked, Status::BadRequest, Reason::Malformed));
+    assert_eq!((end.effect, end.reason), (Effect::None, Reason::Malformed));
+    own(&rig.submit(2, Kind::Write), Own::OpenSession);
 }
 
 #[test]
@@ -324,13 +323,11 @@ fn a_single_write_is_retried_with_its_number_and_closes_no_session() {
 }
 
 #[test]
-fn a_node_without_single_write_sessions_is_asked_for_an_ordinary_session() {
+fn a_single_write_takes_an_ordinary_session_if_the_node_opens_one() {
     let mut rig = Rig::connected();
     rig.machine.expect_single_write(77);
     let offer = own(&rig.submit(1, Kind::Write), Own::OpenSession);
-    let asked = own(&rig.reply(offer, Status::BadRequest, Reason::UnknownKind), Own::OpenSession);
-    assert_eq!(rig.machine.own_request(Own::OpenSession).0, Command::OpenSession);
-    assert_eq!(one(&rig.opened(asked, 40)).number, number(40, 1));
+    assert_eq!(one(&rig.opened(offer, 40)).number, number(40, 1));
 }
 
 #[test]

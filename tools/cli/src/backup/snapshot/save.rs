@@ -418,11 +418,6 @@ fn not_fetched(address: &str, error: &FetchError) -> Report {
     let report = |exit| failed(address, &error.to_string(), exit);
     match error {
         FetchError::Denied(denial, why) => Report::denied(*denial, failed(address, why, exit_code::DENIED).what),
-        FetchError::Unsupported => {
-            let hint = "upgrade that node; or run `raftkv snapshot take` and copy the file from its data \
-                        directory; `raftkv snapshot restore` accepts that file too";
-            Report { name: "UNSUPPORTED".to_owned(), hint: hint.to_owned(), ..report(exit_code::OTHER) }
-        }
         FetchError::Gone { reason: GoneReason::Busy, .. } => report(exit_code::LIMIT),
         FetchError::Broken(_) | FetchError::Refused(_) | FetchError::Gone { .. } => report(exit_code::NOT_APPLIED),
         _ => report(exit_code::OTHER),
@@ -453,10 +448,7 @@ mod tests {
     }
 
     #[test]
-    fn an_older_node_is_distinguished_from_a_busy_one() {
-        let old = not_fetched("h:1", &FetchError::Unsupported);
-        assert!(old.what.ends_with("its version gives snapshots to other nodes only"), "{}", old.what);
-        assert!(old.hint.starts_with("upgrade that node"), "{}", old.hint);
+    fn a_busy_node_is_reported_as_a_limit() {
         let busy = FetchError::Gone { reason: GoneReason::Busy, text: "as many as may be".to_owned() };
         assert_eq!(not_fetched("h:1", &busy).exit, exit_code::LIMIT);
     }
