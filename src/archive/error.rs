@@ -70,11 +70,7 @@ impl Error {
             Error::Locked(_) => {
                 ("ENCRYPTED", exit_code::DENIED, "give --identity a file with the secret key of one of its recipients")
             }
-            Error::Cluster(_) => (
-                "UNREACHABLE",
-                exit_code::NOT_APPLIED,
-                "`raftkv status` shows which nodes are up; they need raftkv 0.5.0",
-            ),
+            Error::Cluster(_) => ("UNREACHABLE", exit_code::NOT_APPLIED, "`raftkv status` shows which nodes are up"),
             Error::Denied(_) => ("DENIED", exit_code::DENIED, "reading the log needs a user with admin on all keys"),
             Error::NoBase => {
                 ("NO_BASE", exit_code::PROBLEMS, "run the archiver until `raftkv archive status` exits with 0")

@@ -26,7 +26,7 @@ pub(super) fn warning(config: &Config) -> Option<String> {
     })
 }
 
-/// Asks the node that holds the lock of `data`. Versions before 0.4.0 do not report these figures.
+/// Asks the node that holds the lock of `data`.
 fn of_running_node(data: &Path) -> Option<StoredKeys> {
     let status = status_of_running_node(data)?;
     let counter = |wanted: &str| status.counters.iter().find(|(name, _)| name == wanted).map(|(_, bytes)| *bytes);

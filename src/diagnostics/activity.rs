@@ -20,11 +20,9 @@ pub struct Top {
     pub keys: Vec<HotKey>,
     /// The clients with the most requests, and those with the highest cost.
     pub clients: Vec<BusyClient>,
-    #[serde(default)]
     pub costliest: Vec<BusyClient>,
     pub missing: Vec<Missing>,
     /// The nodes' own problems, which their rates do not show: a sync that never ends has no latency.
-    #[serde(default)]
     pub problems: Vec<String>,
 }
 
@@ -45,7 +43,6 @@ pub struct HotKey {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
 pub struct BusyClient {
     pub host: String,
     pub user: String,

@@ -21,7 +21,6 @@ pub struct ClientGroup {
     /// The addresses of the oldest few connections, with their ports.
     pub addresses: Vec<String>,
     /// The ids of the same connections.
-    #[serde(default)]
     pub ids: Vec<String>,
     pub user: String,
     pub protocol: String,

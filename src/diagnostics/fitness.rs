@@ -13,21 +13,20 @@ pub struct Fitness {
     pub heartbeat_ms: u64,
     pub state_bytes: u64,
     pub state_bytes_max: u64,
-    /// The size of the keys alone, and the size at which they fill the store. Older versions report neither.
-    pub keys_bytes: Option<u64>,
-    pub keys_bytes_max: Option<u64>,
+    /// The size of the keys alone, and the size at which they fill the store.
+    pub keys_bytes: u64,
+    pub keys_bytes_max: u64,
     /// The history that etcd's auto-compaction keeps. At most one of the two is set.
     pub retention_ms: Option<u64>,
     pub retention_revisions: Option<u64>,
     pub client_connections: u64,
     /// The time until the node's certificate or its issuer expires, or `None` without TLS.
     pub certificate_seconds_left: Option<i64>,
-    /// The time left at which the node begins to report that as a problem. Older versions do not send it.
+    /// The time left at which the node begins to report that as a problem, or `None` without TLS.
     pub certificate_renewal_seconds: Option<i64>,
     /// The other members that answered.
     pub peers: Vec<PeerDistance>,
-    /// The requests that the Redis ports have lately refused as unsupported. Older versions do not send them.
-    #[serde(default)]
+    /// The requests that the Redis ports have lately refused as unsupported.
     pub unsupported: Vec<Unsupported>,
 }
 
@@ -47,7 +46,7 @@ pub struct Machine {
     /// The type of the data directory's file system, if it is known.
     pub file_system: Option<String>,
     pub disk_free_bytes: Option<u64>,
-    /// `None` if the file system has no fixed number of inodes, and for an older version.
+    /// `None` if the file system has no fixed number of inodes.
     pub disk_free_inodes: Option<u64>,
     /// `None` if the node has not synced yet.
     pub sync_us: Option<Percentiles>,

@@ -1,7 +1,8 @@
 //! The queries and reports that show what a cluster holds and does.
 //!
 //! A node answers a [`Query`] with a report in JSON. The dashboard asks over HTTP, and the command line over the client port, so both show the
-//! same numbers. Reports are read by other versions: a field is never removed, and a new field needs a default.
+//! same numbers. During an upgrade, this release and the last one read each other's reports. So a field stays while the last release
+//! needs it, and a field that the last release lacks has a default.
 #![forbid(unsafe_code)]
 
 mod activity;
@@ -54,29 +55,6 @@ pub struct Statuses {
 pub struct Missing {
     pub node: u32,
     pub why: String,
-}
-
-/// The reasons for which a member is [`Missing`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum MissingKind {
-    /// The member's version lacks the report, or has no reports at all.
-    OlderVersion,
-    Other,
-}
-
-/// The end of the reason for a member that closes the connection instead of answering.
-pub const MAY_BE_OLDER: &str = "it may have an older version";
-/// The beginning of a node's answer to a query that it does not know.
-const NO_SUCH_REPORT: &str = "there is no such report";
-
-impl Missing {
-    /// Released versions state the kind only in the sentence, so these phrases are part of the reports' format.
-    pub fn kind(&self) -> MissingKind {
-        match [NO_SUCH_REPORT, MAY_BE_OLDER].iter().any(|phrase| self.why.contains(phrase)) {
-            true => MissingKind::OlderVersion,
-            false => MissingKind::Other,
-        }
-    }
 }
 
 /// The amount to add to another node's times. A difference below two seconds may be the delay of its report, and

@@ -75,21 +75,18 @@ pub struct NodeDetails {
     pub now_ms: u64,
     pub is_installing_snapshot: bool,
     pub state_bytes_max: u64,
-    /// The size of the keys at which the store is full, and the memory of the process. Older versions report neither.
-    pub keys_bytes_max: Option<u64>,
+    /// The size of the keys at which the store is full, and the memory of the process.
+    pub keys_bytes_max: u64,
     pub memory_bytes: Option<u64>,
     /// `None` while history is off.
     pub history_bytes_max: Option<u64>,
     pub history_seconds: u64,
     pub samples: Vec<Sample>,
     pub events: Vec<Event>,
-    #[serde(default)]
     pub outages: Vec<Outage>,
     /// The time at which this process last sent a whole backup.
-    #[serde(default)]
     pub last_backup_ms: Option<u64>,
     /// The lag of each archive in seconds, as far as this node knows.
-    #[serde(default)]
     pub archive_lags: BTreeMap<String, u32>,
 }
 
@@ -102,10 +99,8 @@ pub struct Sample {
     pub protocols: BTreeMap<String, f32>,
     pub errors: BTreeMap<String, f32>,
     /// The part of `kinds` that got an error.
-    #[serde(default)]
     pub failed: BTreeMap<String, f32>,
     /// The log entries applied per second. This shows the writes of a leader whose own samples were lost with it.
-    #[serde(default)]
     pub applied: Option<f32>,
     pub write_us: Option<Percentiles>,
     pub read_us: Option<Percentiles>,
@@ -114,8 +109,7 @@ pub struct Sample {
     pub stages_us: Option<WriteStages>,
     pub state_bytes: u64,
     pub history_bytes: u64,
-    /// The memory of the process in bytes, by what it is used for. Empty for an older version.
-    #[serde(default)]
+    /// The memory of the process in bytes, by what it is used for.
     pub memory: BTreeMap<String, u64>,
 }
 

@@ -8,8 +8,6 @@ use percent_encoding::{percent_decode_str, percent_encode, NON_ALPHANUMERIC};
 
 use crate::{FreezeStep, Limit, Order, Selection, Subject, WitnessPlace, WitnessStep};
 
-use crate::NO_SUCH_REPORT;
-
 /// A request for one report. Each variant names the type of its report.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Query {
@@ -246,14 +244,16 @@ impl FromStr for Query {
                 user: given.parsed("user")?.ok_or("no user is named")?,
                 giver: given.parsed("giver")?,
             },
-            "node/witness" => Query::NodeWitness { trial: given.find("id").map(|_| given.witness_place()).transpose()? },
+            "node/witness" => {
+                Query::NodeWitness { trial: given.find("id").map(|_| given.witness_place()).transpose()? }
+            }
             "node/activity" => Query::NodeActivity,
             "node/holders" => Query::NodeHolders,
             "node/clock" => Query::NodeClock,
-            _ => return Err(format!(
-                "{NO_SUCH_REPORT}; the reports are overview, clients, top, slow, leases, locks, fitness, usage, keys, key \
-                 and revisions"
-            )),
+            _ => {
+                let known = "overview, clients, top, slow, leases, locks, fitness, usage, keys, key and revisions";
+                return Err(format!("there is no such report; the reports are {known}"));
+            }
         })
     }
 }

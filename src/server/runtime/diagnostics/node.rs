@@ -44,7 +44,7 @@ fn details(process: &Process, seconds: u64) -> NodeDetails {
         now_ms,
         is_installing_snapshot: process.published.needs_snapshot(),
         state_bytes_max: process.live.state_bytes_max(),
-        keys_bytes_max: Some(process.published.memory.keys_max()),
+        keys_bytes_max: process.published.memory.keys_max(),
         memory_bytes: process.memory_limit(),
         history_bytes_max: history.is_on.then(|| process.live.loaded().history_bytes_max),
         history_seconds: history.seconds,

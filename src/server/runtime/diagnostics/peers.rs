@@ -199,7 +199,7 @@ fn connect(process: &Process, (node, addresses): &(NodeId, Vec<String>)) -> Resu
     }
     match receive_status(&mut connection) {
         Err(error) if error.kind() == ErrorKind::UnexpectedEof => {
-            refused(&format!("it runs, but gives no reports; {}", diagnostics::MAY_BE_OLDER))
+            refused("it runs, but has closed the connection instead of giving a report")
         }
         status => Ok((connection, status?)),
     }

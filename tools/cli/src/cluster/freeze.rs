@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use base::exit_code;
 use client::Client;
-use diagnostics::{Freeze, FreezeStep, FromJson, FrozenLeader, Missing, MissingKind, Query, Statuses};
+use diagnostics::{Freeze, FreezeStep, FromJson, FrozenLeader, Missing, Query, Statuses};
 use health::named;
 use protocol::reply::{Effect, NodeStatus};
 use protocol::Index;
@@ -231,12 +231,6 @@ fn changed() -> Report {
 }
 
 fn lacking(missing: &[Missing]) -> Report {
-    let is_old = |missing: &Missing| missing.kind() == MissingKind::OlderVersion;
-    if missing.iter().any(is_old) {
-        let old = Vec::from_iter(missing.iter().filter(|missing| is_old(missing)).map(|missing| missing.node));
-        let what = format!("a freeze needs version 0.8.0 on {}", named(&old));
-        return Report::new("OBSTACLES", exit_code::PROBLEMS, what, "upgrade every member first");
-    }
     let why =
         Vec::from_iter(missing.iter().map(|Missing { node, why }| format!("node {node}: {}", text::printable(why))));
     let hint = "start each of them, or remove a lost one with `raftkv member remove`";

@@ -126,7 +126,6 @@ fn poll(client: &mut Client, only_known: bool) -> Result<Cluster, Report> {
     for report in &reports {
         // A node without a cluster lists only what its own settings say.
         let Some(status) = report.status.as_ref().ok().filter(|status| status.cluster.0 != 0) else { continue };
-        // Older versions do not support this request.
         let said = match client.members(&report.address) {
             Ok(said) => said,
             Err(error) if error.denial().is_some() => return Err(Report::of(&error, "member")),

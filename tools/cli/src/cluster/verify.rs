@@ -21,8 +21,6 @@ const SCHEMA: u32 = 1;
 const PAUSE: Duration = Duration::from_millis(10);
 /// The prefix of the status counters that carry digests. The name ends with an index, and the value is the digest at that index.
 const DIGEST: &str = "state_digest_at_";
-/// A counter that is present in every version that supports digests.
-const HAS_DIGESTS: &str = "state_equal_index";
 
 /// A node and the digests that it has reported so far, by index.
 struct Node {
@@ -41,8 +39,6 @@ enum Finding {
     Silent,
     /// The node denies this client access.
     Denied,
-    /// The node's version has no digests.
-    Old,
     /// The node has not reported a digest for the index in time.
     Late,
 }
@@ -53,7 +49,7 @@ struct Comparison {
     findings: Vec<Finding>,
 }
 
-/// Polls all nodes until every node that supports digests has reported one for a common index, or until the timeout.
+/// Polls all nodes until every node that answers has reported a digest for a common index, or until the timeout.
 pub(crate) fn run(client: &mut Client, globals: &Globals, only_known: bool) -> Result<ExitCode, Report> {
     let deadline = Instant::now() + globals.timeout();
     let mut nodes = Vec::new();
@@ -106,8 +102,7 @@ fn compare(nodes: &[Node]) -> Comparison {
         (_, Some(_)) if digests.len() == 1 && nodes.len() > 1 => Finding::Alone,
         (_, Some(digest)) if is_right(digest) => Finding::Equal,
         (_, Some(_)) => Finding::Differs,
-        (Some(status), None) if status.counters.iter().any(|(name, _)| name == HAS_DIGESTS) => Finding::Late,
-        _ => Finding::Old,
+        (_, None) => Finding::Late,
     };
     Comparison { index, findings: nodes.iter().map(finding).collect() }
 }
@@ -143,7 +138,6 @@ impl Finding {
             Self::Alone => "alone",
             Self::Silent => "no_answer",
             Self::Denied => "denied",
-            Self::Old => "no_digests",
             Self::Late => "late",
         }
     }
@@ -155,7 +149,6 @@ impl Finding {
             Self::Alone => "no other node to compare it with",
             Self::Silent => "does not answer",
             Self::Denied => "denies access",
-            Self::Old => "an older version, which has no digests",
             Self::Late => "has not reported a matching index yet",
         }
     }
@@ -197,8 +190,7 @@ mod tests {
     /// Builds a node that reports these digests, or that does not answer for `None`.
     fn row(id: u32, digests: Option<&[(u64, u64)]>) -> Row {
         let counters = |digests: &[(u64, u64)]| {
-            let digests = digests.iter().map(|(index, digest)| (format!("{DIGEST}{index}"), *digest));
-            digests.chain([(HAS_DIGESTS.to_owned(), 0)]).collect()
+            digests.iter().map(|(index, digest)| (format!("{DIGEST}{index}"), *digest)).collect()
         };
         let status = digests.map(|digests| NodeStatus { counters: counters(digests), ..NodeStatus::default() });
         Row { id: Some(id), address: format!("h:{id}"), status, denied: None }
@@ -251,13 +243,8 @@ mod tests {
 
     #[test]
     fn verify_fails_if_a_node_cannot_be_compared_c43() {
-        let mut old = row(2, Some(&[]));
-        old.status.as_mut().expect("it answers").counters.clear();
-        let nodes = seen(Vec::new(), vec![row(0, Some(&[(8, 4)])), row(1, None), old]);
-        assert_eq!(
-            said(&nodes),
-            ("not all nodes could be compared".to_owned(), vec!["alone", "no_answer", "no_digests"])
-        );
+        let nodes = seen(Vec::new(), rows(&[Some(&[(8, 4)]), None, Some(&[])]));
+        assert_eq!(said(&nodes), ("not all nodes could be compared".to_owned(), vec!["alone", "no_answer", "late"]));
         assert!(!compare(&nodes).is_equal());
     }
 

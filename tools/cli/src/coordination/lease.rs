@@ -126,7 +126,7 @@ fn keep_renewing(client: &mut Client, globals: &Globals, lease: SessionId) -> Re
     }
 }
 
-/// Returns the users, hosts and keys of the leases. The list is shown without them if the node has an older version or is too busy.
+/// Returns the users, hosts and keys of the leases. The list is shown without them if the node is too busy.
 fn details(client: &mut Client, globals: &Globals, leases: &[OpenLease]) -> BTreeMap<u64, Lease> {
     let mut details = BTreeMap::new();
     let mut read = || each_lease(client, globals, |lease| drop(details.insert(lease.id, lease)));

@@ -1,7 +1,7 @@
 //! Asks a node for the reports behind `usage`, `top`, `clients`, `doctor` and the lists of locks and leases.
 
 use base::exit_code;
-use client::{Client, Error, Reason};
+use client::Client;
 use diagnostics::{FromJson, Missing, Query, ToJson};
 use protocol::reply::Role;
 use serde_json::Value;
@@ -31,19 +31,12 @@ impl<'c> Source<'c> {
     }
 
     pub(crate) fn ask<T: FromJson>(&mut self, query: &Query) -> Result<T, Report> {
-        let json = self.client.diagnostics(&self.address, &query.to_string()).map_err(|error| self.refused(&error))?;
+        let answer = self.client.diagnostics(&self.address, &query.to_string());
+        let json = answer.map_err(|error| Report::of(&error, "report"))?;
         let unreadable = |error| format!("the report of the node at {} cannot be read: {error}", self.address);
         T::from_json(&json).map_err(|error| {
             Report::new("UNSUPPORTED", exit_code::OTHER, unreadable(error), "use the same version as the node")
         })
-    }
-
-    fn refused(&self, error: &Error) -> Report {
-        if error.reason != Reason::Unsupported {
-            return Report::of(error, "report");
-        }
-        let what = format!("the node at {} has an older version, which does not have this report", self.address);
-        Report::new("UNSUPPORTED", exit_code::OTHER, what, "upgrade that node, or name another with --endpoints")
     }
 }
 

@@ -128,7 +128,7 @@ fn run_verb(client: &mut Client, globals: &Globals, verb: &HistoryVerb) -> Resul
         HistoryVerb::Show { .. } | HistoryVerb::Log(_) | HistoryVerb::Diff(_) => unreachable!("`run` has these"),
         HistoryVerb::Status => {
             let status = client.history().map_err(failed)?;
-            // An older node knows no times.
+            // The history may have no times, and the status is shown without them.
             let dated_from = match status.is_on.then(|| client.revision_at(0)) {
                 Some(Ok(RevisionAt::TooEarly { time, .. })) => Some(time),
                 _ => None,

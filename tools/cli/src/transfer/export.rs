@@ -35,7 +35,7 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, arguments: &ExportArgs
         options.only = Some(address);
     }
     let at = point::resolve_some(client, globals, arguments.at.as_ref())?;
-    let (count, revision) = write_all(client, options, at, globals)?;
+    let (count, revision) = write_all(client, options, at)?;
     if count == 0 {
         note_pattern(globals, arguments.prefix.as_deref());
     }
@@ -74,12 +74,7 @@ pub(crate) fn caught_up(client: &mut Client, address: &str, timeout: Duration) -
 }
 
 /// Writes all keys to standard output. Returns the number of keys and the revision of the scan.
-fn write_all(
-    client: &mut Client,
-    options: ScanOptions,
-    at: Option<Index>,
-    globals: &Globals,
-) -> Result<(u64, u64), Report> {
+fn write_all(client: &mut Client, options: ScanOptions, at: Option<Index>) -> Result<(u64, u64), Report> {
     let mut progress = ProgressLine::default();
     let mut out = BufWriter::with_capacity(1 << 20, whole(output::data::open())?);
     let (mut count, mut bytes) = (0, 0);
@@ -106,12 +101,6 @@ fn write_all(
     }
     whole(out.flush().and_then(|()| output::data::settle(out.get_ref())))?;
     progress.clear();
-    if count > 0 && scan.last_expiry().is_none() {
-        output::note(
-            globals,
-            "this node's version does not report which keys expire, so the export has no times to live",
-        );
-    }
     Ok((count, scan.revision().map_or(0, |revision| revision.0)))
 }
 

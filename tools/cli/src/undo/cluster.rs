@@ -5,9 +5,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use client::{
-    Client, ClusterId, Command, Completion, Effect, Entry, Error, Expiry, HistoryStatus, Index, KeyExpiry, Reply,
-    ReplyBody, Request, RevisionAt, RevisionSummary, ScanOptions, SessionId, Span, Status, Submission, Token,
-    TransactionBuilder,
+    Client, ClusterId, Command, Completion, Effect, Entry, Error, HistoryStatus, Index, KeyExpiry, Reply, ReplyBody,
+    Request, RevisionAt, RevisionSummary, ScanOptions, SessionId, Span, Status, Submission, Token, TransactionBuilder,
 };
 use protocol::reply::Versioned;
 use protocol::timeline::{DifferencePage, KeyState};
@@ -316,7 +315,7 @@ impl Cluster for Remote<'_> {
         let mut bytes = 0;
         while bytes < PAGE_BYTES_MAX {
             let Some(item) = scan.next().transpose()? else { break };
-            let expiry = scan.last_expiry().unwrap_or(KeyExpiry { ends: Expiry::Never, left_ms: 0 });
+            let expiry = scan.last_expiry().expect("the scan has asked for expiries");
             bytes += item.key.len() + item.entry.value.len();
             page.push((item.key, Stored { entry: item.entry, expiry }));
         }

@@ -22,7 +22,6 @@ function showHealth(state, sentence, details = []) {
 function drawHealth({ node: source, knows_leader: knowsLeader, problems, nodes, failures_tolerated: tolerated, witness }) {
   const leader = leaderOf(nodes);
   const texts = [...problems.map((problem) => problem.text), witness].filter(Boolean);
-  // During an upgrade, nodes of an older version run without giving reports.
   const isPartial = knowsLeader && nodes.some((node) => node.role === "denied");
   if (isPartial) return showHealth("warning", `Some nodes run, but give node ${source} no report.`, texts);
   if (!leader || tolerated == null) return showHealth("bad", `Writes fail: node ${source} finds no leader${witness ? "" : " that has a majority"}.`, texts);
@@ -98,7 +97,7 @@ function lastBackup(nodes) {
   const reports = nodes.map((node) => node.details).filter(Boolean);
   // An archiver reports to one node at a time, so the least lag of an archive is the newest.
   const lags = new Map();
-  for (const [name, lag] of reports.flatMap((details) => Object.entries(details.archive_lags ?? {}))) lags.set(name, Math.min(lag, lags.get(name) ?? lag));
+  for (const [name, lag] of reports.flatMap((details) => Object.entries(details.archive_lags))) lags.set(name, Math.min(lag, lags.get(name) ?? lag));
   const state = (lag) => (lag === 2 ** 32 - 1 ? "not known to work" : `${duration(lag * 1000)} behind`);
   if (lags.size > 0) return [...lags].map(([name, lag]) => `the archive ${name} is ${state(lag)}`).join(" · ");
   const ages = reports.filter((details) => details.last_backup_ms != null).map((details) => details.now_ms - details.last_backup_ms);

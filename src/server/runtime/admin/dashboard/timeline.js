@@ -127,7 +127,7 @@ function drawPlots(timeline, nodes, spanMs) {
   const share = (bytes, limit) => ({ limit, remark: `${bytes >= limit / 100 ? Math.round((100 * bytes) / limit) : "<1"}% of ${size(limit)}` });
   // An older version has no ledger.
   const keysOf = (sample) => sample?.memory?.keys ?? sample?.state_bytes;
-  draw(plots.keys, ofNodes(keysOf), share(keysOf(timeline.newest(id)), details.keys_bytes_max ?? details.state_bytes_max));
+  draw(plots.keys, ofNodes(keysOf), share(keysOf(timeline.newest(id)), details.keys_bytes_max));
   const part = (name, color) => ({ name, color, values: steps.map(({ samples }) => samples.get(id)?.memory?.[name] ?? null) });
   const remark = `node ${id}${details.memory_bytes ? `, ${size(details.memory_bytes)}` : ""}`;
   draw(plots.memory, ["keys", "history", "held", "reserve", "unused", "buffers"].map(part), { remark });

@@ -14,7 +14,7 @@ use base::exit_code;
 use client::{Client, NodeReport};
 use diagnostics::{FromJson as _, Query};
 use health::Finding;
-use protocol::reply::{NodeStatus, Reason, Role};
+use protocol::reply::{NodeStatus, Role};
 use serde_json::{json, Value};
 
 use crate::args::{Globals, Output};
@@ -88,17 +88,10 @@ pub(crate) fn examine_all(client: &mut Client, subject: &str) -> Result<Vec<Node
 /// Has one member check the disks of all. The leader is preferred, because it does not wait for silent members.
 fn may_have_stalled_disk(client: &mut Client, reports: &[NodeReport]) -> bool {
     let answers = reports.iter().filter_map(|report| Some((&report.address, report.status.as_ref().ok()?)));
-    let mut members: Vec<_> = answers.filter(|(_, status)| status.cluster.0 != 0).collect();
-    members.sort_by_key(|(_, status)| status.role != Role::Leader);
-    for (address, _) in members {
-        match client.diagnostics(address, &Query::Stalled.to_string()) {
-            Ok(json) => return !Vec::<u32>::from_json(&json).is_ok_and(|stalled| stalled.is_empty()),
-            // This member has an earlier version, but others may not.
-            Err(error) if matches!(error.reason, Reason::Unsupported | Reason::UnknownKind) => {}
-            Err(_) => return true,
-        }
-    }
-    false
+    let members = answers.filter(|(_, status)| status.cluster.0 != 0);
+    let Some((address, _)) = members.min_by_key(|(_, status)| status.role != Role::Leader) else { return false };
+    let Ok(json) = client.diagnostics(address, &Query::Stalled.to_string()) else { return true };
+    !Vec::<u32>::from_json(&json).is_ok_and(|stalled| stalled.is_empty())
 }
 
 /// Like [`examine_all`], but a node that is reached through its socket asks the nodes that deny this client. A node with a

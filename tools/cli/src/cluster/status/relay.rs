@@ -8,7 +8,7 @@ use diagnostics::{FromJson as _, Query, Statuses, Text};
 use protocol::frame;
 use protocol::reply::{NodeStatus, Reply, ReplyBody};
 
-/// Replaces such denials by statuses. A denial stays if the node cannot ask, as an earlier version cannot.
+/// Replaces such denials by statuses. A denial stays if the node cannot ask.
 pub(crate) fn fill_in(client: &mut Client, reports: &mut [NodeReport]) {
     let is_denied =
         |report: &NodeReport| report.status.as_ref().is_err_and(|error| error.denial() == Some(Denial::BeyondSocket));

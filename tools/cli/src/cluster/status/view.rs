@@ -123,9 +123,6 @@ fn cells(row: &Row, all: &[Row]) -> Vec<String> {
 }
 
 fn version(build: &Build) -> String {
-    if build.version.is_empty() {
-        return "an older version".to_owned();
-    }
     let formats: Vec<String> = build.formats.iter().map(|(name, version)| format!("{name} {version}")).collect();
     format!("version {} ({}; {})", build.version, build.commit, formats.join(", "))
 }
@@ -246,14 +243,12 @@ mod tests {
             row(id, "h:1", NodeStatus { build, ..status_of(&node(id, protocol::reply::Role::Leader)) })
         };
         assert!(!text(&[with(0, "aaa"), with(1, "aaa")], false).contains("aaa"));
-        let old = row(2, "h:2", status_of(&node(2, protocol::reply::Role::Follower)));
-        let said = text(&[with(0, "aaa"), with(1, "bbb"), old], false);
+        let said = text(&[with(0, "aaa"), with(1, "bbb")], false);
         assert!(said.starts_with("all is well\n"), "{said}");
         assert!(
             said.contains("\n\nnode 0: version 0.1.0 (aaa; log 1, snapshot 2)\nnode 1: version 0.1.0 (bbb; "),
             "{said}"
         );
-        assert!(said.ends_with("\nnode 2: an older version"), "{said}");
     }
 
     #[test]

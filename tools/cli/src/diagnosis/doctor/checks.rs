@@ -208,20 +208,14 @@ fn memory(machine: &Machine, node: Option<&Fitness>) -> Check {
                 terminal::size(*state_bytes_max),
                 terminal::size(limit)
             );
-            check(
-                Severity::Problem,
-                text,
-                "the store is full sooner, and version 0.3.0 would be killed: remove that setting, or lower it",
-            )
+            check(Severity::Problem, text, "the store is full sooner than that: remove that setting, or lower it")
         }
         (Some(limit), Some(node)) => {
-            let state_bytes = node.keys_bytes.unwrap_or(node.state_bytes);
-            let state_bytes_max = node.keys_bytes_max.unwrap_or(node.state_bytes_max);
-            let used = state_bytes as f64 / state_bytes_max.max(1) as f64;
+            let used = node.keys_bytes as f64 / node.keys_bytes_max.max(1) as f64;
             let text = format!(
                 "the state has {} of {}; the limit is {}",
-                terminal::size(state_bytes),
-                terminal::size(state_bytes_max),
+                terminal::size(node.keys_bytes),
+                terminal::size(node.keys_bytes_max),
                 terminal::size(limit)
             );
             check(
@@ -272,7 +266,7 @@ fn certificate(node: &Fitness) -> Option<Check> {
             crate::cluster::status::span(seconds.unsigned_abs().saturating_mul(1_000))
         ),
     };
-    let is_problem = seconds <= node.certificate_renewal_seconds.unwrap_or(14 * DAY_SECONDS);
+    let is_problem = seconds <= node.certificate_renewal_seconds?;
     let result = Severity::of(is_problem, seconds < 30 * DAY_SECONDS);
     Some(
         Check::new("certificates", result, text, "renew it; the node loads the new files by itself")
@@ -346,8 +340,8 @@ mod tests {
             },
             election_timeout_ms: 1_000,
             heartbeat_ms: 100,
-            keys_bytes: None,
-            keys_bytes_max: None,
+            keys_bytes: 1 << 20,
+            keys_bytes_max: 2 << 30,
             state_bytes: 1 << 20,
             state_bytes_max: 2 << 30,
             client_connections: 10,
@@ -370,7 +364,7 @@ mod tests {
             ("open files", Problem, |node| node.machine.open_files_max = 256),
             ("open files", Warning, |node| node.client_connections = 60_000),
             ("memory", Problem, |node| node.machine.memory_bytes = Some(1 << 30)),
-            ("memory", Warning, |node| node.state_bytes = 1_900 << 20),
+            ("memory", Warning, |node| node.keys_bytes = 1_900 << 20),
             ("round trips", Warning, |node| node.peers[0].round_trip_us = 60_000),
             ("round trips", Problem, |node| node.peers[0].round_trip_us = 150_000),
             ("clocks", Warning, |node| node.peers[0].clock_ahead_ms = -2_000),

@@ -50,7 +50,7 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, arguments: &TopArgs) -
         reports::note_missing(globals, &slow.missing);
         return output::show(globals, &slow::view(&slow), &reports::as_json(&slow));
     }
-    // An older node has no list of slow requests.
+    // The rates are shown even if the query for the slow requests fails.
     let text_of = |source: &mut Source<'_>, top: &Top, rows| {
         let slow = source.ask(&Query::Slow).ok().and_then(|slow| slow::summary(&slow));
         [view(top, arguments.by, rows)].into_iter().chain(slow).collect::<Vec<_>>().join("\n\n")
@@ -127,8 +127,7 @@ fn view(top: &Top, ranking: Ranking, rows: usize) -> String {
         .iter()
         .take(rows)
         .map(|key| vec![rate(key.reads_per_second), rate(key.writes_per_second), text::show(&key.key.0)]);
-    // An older node ranks by count only.
-    let clients = if ranking == Ranking::Count || top.costliest.is_empty() { &top.clients } else { &top.costliest };
+    let clients = if ranking == Ranking::Count { &top.clients } else { &top.costliest };
     parts.push(match top.keys.is_empty() {
         true if top.is_starting => "sampling requests ...".to_owned(),
         true => "no key was read or written in the last second".to_owned(),

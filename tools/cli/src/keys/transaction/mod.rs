@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use base::exit_code;
-use client::{Client, Decision, Error, More, Reason, StepResult, Transaction};
+use client::{Client, Decision, Error, More, StepResult, Transaction};
 use protocol::command::Command;
 use serde_json::{json, Value};
 
@@ -67,11 +67,12 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, file: Option<&Path>) -
     Ok(ExitCode::from(exit_code::DONE))
 }
 
-/// Executes a transaction. One without writes is sent as a read, unless the server is too old for that.
+/// Executes a transaction. One without writes is sent as a read, which needs no log entry.
 fn execute(client: &mut Client, transaction: Transaction<'_>) -> Result<Decision, Error> {
-    match (!transaction.writes()).then(|| client.read_transaction(transaction)) {
-        Some(read) if !read.as_ref().is_err_and(|error| error.reason == Reason::Unsupported) => read,
-        _ => client.transaction(transaction),
+    if transaction.writes() {
+        client.transaction(transaction)
+    } else {
+        client.read_transaction(transaction)
     }
 }
 

@@ -1,6 +1,6 @@
 //! Formats users as tables and as JSON.
 
-use client::{Client, Error, Grant, KeyRange, Reason, Rights, User, UserId, UserList, UserRole};
+use client::{Client, Error, Grant, KeyRange, Rights, User, UserId, UserList, UserRole};
 use serde_json::{json, Value};
 use terminal::table;
 
@@ -119,12 +119,7 @@ pub(crate) fn rights_as_json(rights: Rights) -> Value {
 impl Listing {
     pub(crate) fn fetch(client: &mut Client) -> Result<Listing, Error> {
         let UserList { caller, users } = client.users()?;
-        let roles = match client.roles() {
-            // A node of a version without roles cannot be in a cluster that has any.
-            Err(error) if error.reason == Reason::Unsupported => Vec::new(),
-            roles => roles?,
-        };
-        Ok(Listing { caller, users, roles })
+        Ok(Listing { caller, users, roles: client.roles()? })
     }
 
     pub(crate) fn is_administrator(&self) -> bool {
