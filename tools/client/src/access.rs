@@ -2,7 +2,6 @@
 
 use std::fmt;
 use std::net::IpAddr;
-use std::panic::RefUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -38,7 +37,7 @@ pub struct Access {
 }
 
 #[derive(Clone)]
-struct Renewal(Arc<dyn Fn() -> Access + Send + Sync + RefUnwindSafe>);
+struct Renewal(Arc<dyn Fn() -> Access + Send + Sync>);
 
 struct Login {
     user: String,
@@ -73,7 +72,7 @@ impl Access {
     /// Calls `renew` to get the credentials for each new connection, so that a long-running client picks up renewed certificates and
     /// passwords. `renew` runs on the connecting thread. A [`crate::Transport`] that you create yourself does not call it.
     #[must_use]
-    pub fn renewed_by(self, renew: impl Fn() -> Access + Send + Sync + RefUnwindSafe + 'static) -> Self {
+    pub fn renewed_by(self, renew: impl Fn() -> Access + Send + Sync + 'static) -> Self {
         Self { renewal: Some(Renewal(Arc::new(renew))), ..self }
     }
 

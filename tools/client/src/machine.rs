@@ -802,7 +802,3 @@ fn is_transient(reason: Reason) -> bool {
 fn is_session_lost(reason: Reason) -> bool {
     matches!(reason, Reason::SessionExpired | Reason::Forgotten)
 }
-
-/// The former name of [`OperationResult`].
-#[deprecated(since = "0.3.0", note = "renamed to `OperationResult`")]
-pub use OperationResult as End;

@@ -106,10 +106,6 @@ pub struct Pipeline {
 
 const EVENTS: usize = 64;
 
-// TLS connections contain trait objects, which would otherwise remove these auto traits from the public API.
-impl std::panic::UnwindSafe for Pipeline {}
-impl std::panic::RefUnwindSafe for Pipeline {}
-
 impl Pipeline {
     /// Creates a pipeline. Connections are opened when an operation first needs them.
     ///

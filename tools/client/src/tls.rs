@@ -1,7 +1,6 @@
 //! TLS settings: the CAs that a client trusts and the certificate that it presents.
 
 use std::fmt;
-use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::Arc;
 
 use rustls::pki_types::{CertificateDer, ServerName};
@@ -104,10 +103,6 @@ fn server_name(host: &str) -> Result<ServerName<'static>, String> {
 fn certificates(text: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
     pem::sections(text, "certificate")
 }
-
-// These impls are correct because the shared configuration is immutable. The compiler cannot infer them through rustls' trait objects.
-impl UnwindSafe for Tls {}
-impl RefUnwindSafe for Tls {}
 
 impl fmt::Debug for Tls {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -129,14 +129,6 @@ impl Client {
     }
 }
 
-impl Client {
-    /// The former name of [`Self::expiry_of`].
-    #[deprecated(since = "0.3.0", note = "renamed to `expiry_of`")]
-    pub fn end_of(&mut self, key: &[u8]) -> Result<Option<KeyExpiry>, Error> {
-        self.expiry_of(key)
-    }
-}
-
 /// Reports a lease whose cluster was replaced like any other that no longer exists.
 fn gone_with_its_cluster(error: Error) -> Error {
     if error.reason != Reason::WrongCluster {

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::os::unix::ffi::OsStringExt as _;
 use std::os::unix::fs::MetadataExt as _;
-use std::panic::AssertUnwindSafe;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, OnceLock, PoisonError};
 
@@ -70,8 +69,7 @@ impl AccessArgs {
         let login = self.login()?;
         let mut access = self.assemble(self.tls()?, login.as_ref());
         if !stamps.is_empty() {
-            // The closure only reads the flags, so a panic cannot leave them half changed.
-            let (flags, last) = (AssertUnwindSafe(self.clone()), Mutex::new((stamps, access.clone())));
+            let (flags, last) = (self.clone(), Mutex::new((stamps, access.clone())));
             access = access.renewed_by(move || {
                 let (mut last, stamps) = (last.lock().unwrap_or_else(PoisonError::into_inner), flags.stamps());
                 // During a renewal, the certificate and key files may briefly not match. Keep the last valid credentials if loading fails.
