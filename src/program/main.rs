@@ -405,6 +405,7 @@ mod tests {
             ("health", "status"),
             ("endpoint", "status"),
             ("backup", "snapshot"),
+            ("session", "lease"),
         ] {
             let said = typed(&format!("raftkv --timeout 5s {word} k")).err().expect("refused").to_string();
             assert!(said.contains(&format!("tip: a similar subcommand exists: '{command}'")), "{word}: {said}");
@@ -415,22 +416,6 @@ mod tests {
         assert!(said.contains("tip: use `raftkv --version`"), "{said}");
         let said = typed("raftkv log list").err().expect("refused").to_string();
         assert!(!said.contains("scan"), "{said}");
-    }
-
-    #[test]
-    fn the_released_names_for_leases_are_aliases() {
-        let parsed = |line: &str| match typed(line) {
-            Ok((Line { command: Command::Client(command), .. }, _)) => format!("{command:?}"),
-            _ => panic!("{line}"),
-        };
-        for (released, shown) in [
-            ("raftkv session open --ttl 30s", "raftkv lease open --ttl 30s"),
-            ("raftkv session close 40", "raftkv lease close 40"),
-            ("raftkv put k v --owner 40", "raftkv put k v --lease 40"),
-            ("raftkv update k v --owner=40", "raftkv update k v --lease=40"),
-        ] {
-            assert_eq!(parsed(released), parsed(shown));
-        }
     }
 
     /// Collects all commands with their paths, starting with the program itself.

@@ -143,7 +143,7 @@ fn the_baseline_is_measured_without_a_server() {
 fn a_comparison_takes_turns_and_writes_a_page() {
     let dir = tempfile::tempdir().expect("a directory");
     let page = dir.path().join("page.html");
-    let line = "compare --against skeleton --loads put:4x4,get:2 --duration 1 --warm-up 0.1 --keys 100 --repeats 2";
+    let line = "compare --against baseline --loads put:4x4,get:2 --duration 1 --warm-up 0.1 --keys 100 --repeats 2";
     let report = own_report(&format!("{line} --report {}", page.display()));
     let (put, get) = (&report["loads"][0], &report["loads"][1]);
     assert_eq!(put["peers"].as_array().map(Vec::len), Some(2), "{put}");
@@ -172,7 +172,7 @@ fn installed(peers: &[(&'static str, &str)]) -> Vec<&'static str> {
 #[test]
 #[ignore = "it measures for many seconds: .ci/search runs it"]
 fn stores_hold_the_stated_keys_and_no_others_when_they_are_read() {
-    let peers = [&["skeleton"][..], &installed(&[("etcd", "etcd"), ("redis", "redis-server")])].concat().join(",");
+    let peers = [&["baseline"][..], &installed(&[("etcd", "etcd"), ("redis", "redis-server")])].concat().join(",");
     let loads = "put:8x16,get:4,update:4";
     let line = format!("compare --against {peers} --loads {loads} --duration 0.5 --warm-up 0.1 --keys 300 --repeats 2");
     let report = own_report(&format!("{line} --goals"));

@@ -131,7 +131,7 @@ fn clients_top_and_locks_cover_all_nodes_and_protocols_c93() {
     let locks = until(&cluster, &["lock", "list"], |locks| locks["locks"][0]["waiters"][0]["host"] == "127.0.0.1");
     let [holder, waiter] = [&locks["locks"][0]["holder"], &locks["locks"][0]["waiters"][0]];
     assert!(locks["locks"][0]["name"] == "list" && holder["token"].as_u64() < waiter["token"].as_u64(), "{locks}");
-    let leases = run(&cluster, &["session", "list"]).1;
+    let leases = run(&cluster, &["lease", "list"]).1;
     let lease = list(&leases["sessions"]).iter().find(|lease| lease["session"] == holder["lease"]).expect("its lease");
     assert_eq!(
         [&lease["user"], &lease["host"], &lease["first_keys"][0]],

@@ -51,9 +51,9 @@ fn keys_expire_with_their_ttl_or_their_lease_c50() {
     let mut cluster = Cluster::start("ends", 3);
     run_ok(&cluster, &["put", "short", "1", "--ttl", "1500ms"]);
     run_ok(&cluster, &["put", "long", "1", "--ttl", "1h"]);
-    let session = run_ok(&cluster, &["session", "open", "--ttl", "1h"]);
-    run_ok(&cluster, &["put", "own/1", "a", "--owner", &session]);
-    run_ok(&cluster, &["put", "own/2", "b", "--owner", &session]);
+    let session = run_ok(&cluster, &["lease", "open", "--ttl", "1h"]);
+    run_ok(&cluster, &["put", "own/1", "a", "--lease", &session]);
+    run_ok(&cluster, &["put", "own/2", "b", "--lease", &session]);
     wait_until(LONG, "its time has passed", || !has(&cluster, "short"));
     // The next leader continues with the remaining TTL.
     let leader = cluster.wait_for_leader();
@@ -64,9 +64,9 @@ fn keys_expire_with_their_ttl_or_their_lease_c50() {
     });
     assert!((3_500_000..3_600_000).contains(&left), "{left} ms");
     assert!(has(&cluster, "own/1") && has(&cluster, "own/2"));
-    run_ok(&cluster, &["session", "close", &session]);
+    run_ok(&cluster, &["lease", "close", &session]);
     assert!(!has(&cluster, "own/1") && !has(&cluster, "own/2"), "they go with their owner");
-    let late = cluster.cli(&["put", "own/3", "c", "--owner", &session]);
+    let late = cluster.cli(&["put", "own/3", "c", "--lease", &session]);
     assert_eq!(late.status.code(), Some(4), "{}", String::from_utf8_lossy(&late.stderr));
     assert!(!has(&cluster, "own/3"), "a late write of the owner creates nothing");
 }
@@ -219,10 +219,10 @@ fn closing_a_missing_lease_fails_also_after_a_redirect() {
 fn lease_and_transaction_errors_have_distinct_exit_codes() {
     let cluster = Cluster::start("codes", 1);
     let code = |arguments: &[&str]| cluster.cli(arguments).status.code();
-    assert_eq!(code(&["session", "keep", "999"]), Some(3));
-    assert_eq!(code(&["session", "close", "999"]), Some(3));
-    assert_eq!(code(&["put", "k", "v", "--owner", "999"]), Some(4));
-    assert_eq!(code(&["put", "k", "v", "--owner", "0"]), Some(2));
+    assert_eq!(code(&["lease", "keep", "999"]), Some(3));
+    assert_eq!(code(&["lease", "close", "999"]), Some(3));
+    assert_eq!(code(&["put", "k", "v", "--lease", "999"]), Some(4));
+    assert_eq!(code(&["put", "k", "v", "--lease", "0"]), Some(2));
     let file = cluster.dir.join("transaction");
     let run = |text: &[u8]| {
         fs::write(&file, text).expect("a file");
@@ -278,7 +278,7 @@ fn the_leader_of_an_election_proclaims_and_resigns() {
     assert!(election.campaign(&b, b"b", Duration::ZERO).expect("an answer").is_none());
     assert!(first.proclaim(b"ready").expect("an answer"));
     assert_eq!(election.leader().expect("an answer"), Some((b"ready".to_vec(), first.token())));
-    run_ok(&cluster, &["session", "close", &a.id().to_string()]);
+    run_ok(&cluster, &["lease", "close", &a.id().to_string()]);
     assert!(!first.proclaim(b"late").expect("an answer"));
     drop(election.campaign(&b, b"b", LONG).expect("an answer").expect("the first one is gone"));
     assert_eq!(election.leader().expect("an answer"), None);
@@ -287,10 +287,10 @@ fn the_leader_of_an_election_proclaims_and_resigns() {
 #[test]
 fn every_node_lists_the_leases() {
     let cluster = Cluster::start("list", 3);
-    assert_eq!(run_ok(&cluster, &["session", "list"]), "no lease is open");
-    let first = run_ok(&cluster, &["session", "open", "--ttl", "1h"]);
-    run_ok(&cluster, &["put", "k", "v", "--owner", &first]);
-    let table = run_ok(&cluster, &["session", "list"]);
+    assert_eq!(run_ok(&cluster, &["lease", "list"]), "no lease is open");
+    let first = run_ok(&cluster, &["lease", "open", "--ttl", "1h"]);
+    run_ok(&cluster, &["put", "k", "v", "--lease", &first]);
+    let table = run_ok(&cluster, &["lease", "list"]);
     assert!(
         table.starts_with("lease") && table.contains("1 h 0 m") && table.ends_with(" 1  default  -     k"),
         "{table}"
@@ -306,7 +306,7 @@ fn every_node_lists_the_leases() {
     let opened: BTreeSet<u64> = threads.into_iter().flat_map(|thread| thread.join().expect("it ends")).collect();
     assert_eq!(opened.len(), kv::limits::LEASES_PER_PAGE, "with the first lease, the list has a second page");
     for node in 0..3 {
-        let said = cluster.cli_at(&cluster.ports.client(node), &["session", "list", "-o", "json"]);
+        let said = cluster.cli_at(&cluster.ports.client(node), &["lease", "list", "-o", "json"]);
         let list: serde_json::Value = serde_json::from_slice(&said.stdout).expect("one object");
         let sessions = list["sessions"].as_array().expect("a list");
         let listed: BTreeSet<u64> = sessions.iter().filter_map(|session| session["session"].as_u64()).collect();

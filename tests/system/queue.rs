@@ -27,7 +27,7 @@ fn jobs_come_in_order_and_come_back_with_a_lost_claim() -> Result<(), client::Er
     assert!(two.claim(&second, Duration::ZERO)?.expect("it was given back").finish()?);
     assert!(two.claim(&second, Duration::ZERO)?.is_none(), "one is claimed, one done");
 
-    assert!(cluster.cli(&["session", "close", &first.id().to_string()]).status.success());
+    assert!(cluster.cli(&["lease", "close", &first.id().to_string()]).status.success());
     let again = two.claim(&second, LONG)?.expect("its worker has ended");
     assert!(again.key() == stale.key() && again.token() > stale.token());
     assert!(!stale.finish()? && again.finish()?);

@@ -35,7 +35,6 @@ pub(crate) enum Peer {
     #[value(skip)]
     RaftkvGrpc,
     /// Three processes that only send and sync bytes: the best case on this machine
-    #[value(name = "baseline", alias = "skeleton")]
     Baseline,
     /// etcd, three nodes
     Etcd,

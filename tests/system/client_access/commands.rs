@@ -57,7 +57,7 @@ fn flags_and_variables_work_or_are_refused_by_name() {
         "watch",
         "lock l -- /bin/true",
         "elect e v",
-        "session open",
+        "lease open",
         "explain get k",
         "snapshot take --node 1",
         "snapshot save b",

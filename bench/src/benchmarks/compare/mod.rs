@@ -46,13 +46,7 @@ pub(crate) struct Args {
     dir: PathBuf,
     /// On a virtual machine: repeat a round if steal time exceeds 5 %, spending up to this many seconds on discarded
     /// runs
-    #[arg(
-        long = "retry-budget",
-        visible_alias = "patience",
-        default_value_t = 0.0,
-        value_parser = parse_seconds,
-        value_name = "SECONDS"
-    )]
+    #[arg(long, default_value_t = 0.0, value_parser = parse_seconds, value_name = "SECONDS")]
     retry_budget: f64,
     /// Check the ratios against the project's performance goals
     #[arg(long, hide = true)]

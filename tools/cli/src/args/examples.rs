@@ -160,8 +160,7 @@ Examples:
   raftkv lease keep $id --until-stopped
                                      renew it until Ctrl-C
   raftkv lease close $id             also removes web/1
-  raftkv lease list                  each lease with its user, host and keys
-`raftkv session` and --owner are aliases of `raftkv lease` and --lease.";
+  raftkv lease list                  each lease with its user, host and keys";
 
 pub(crate) const CAS: &str = "\
 Examples:

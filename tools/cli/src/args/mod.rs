@@ -236,7 +236,7 @@ pub enum ClientCommand {
     #[command(before_help = examples::ELECT)]
     Elect(ElectArgs),
     /// Manage leases; a key attached to a lease expires with it
-    #[command(subcommand, alias = "session", before_help = examples::LEASE)]
+    #[command(subcommand, before_help = examples::LEASE)]
     Lease(LeaseVerb),
     /// Look up the result of a write whose outcome is unknown
     #[command(before_help = examples::OUTCOME)]
@@ -351,7 +351,7 @@ pub struct ExpiryArgs {
     #[arg(long, value_name = "TIME", value_parser = parse_ttl)]
     pub ttl: Option<TtlArg>,
     /// Attach the key to this lease (see `lease open`); the key expires with it
-    #[arg(long = "lease", alias = "owner", value_name = "LEASE", conflicts_with = "ttl")]
+    #[arg(long = "lease", value_name = "LEASE", conflicts_with = "ttl")]
     pub owner: Option<LeaseId>,
 }
 

@@ -30,7 +30,7 @@ const SYNONYMS: &[(&str, &[&str])] = &[
     ("lock", &["mutex", "locks"]),
     ("elect", &["election", "campaign"]),
     ("ttl", &["expire"]),
-    ("lease", &["leases", "sessions"]),
+    ("lease", &["leases", "session", "sessions"]),
     ("member", &["leader", "transfer", "promote", "move-leader", "operator"]),
     ("user", &["acl", "auth", "whoami", "passwd", "grant", "revoke"]),
     ("role", &["group", "policy"]),

@@ -107,14 +107,6 @@ fn reject_unknown_fields(object: &Map<String, Value>, known: &[&str]) -> Result<
     }
 }
 
-/// Reads the field `lease`, whose former name `owner` works too.
-fn lease_id(object: &Map<String, Value>) -> Result<Option<u64>, String> {
-    match (number(object, "lease")?, number(object, "owner")?) {
-        (Some(_), Some(_)) => Err("give \"lease\" or its alias \"owner\", but not both".to_owned()),
-        (lease, owner) => Ok(lease.or(owner)),
-    }
-}
-
 fn bytes(object: &Map<String, Value>, name: &str) -> Result<Vec<u8>, String> {
     json::to_bytes(object.get(name).ok_or_else(|| format!("no \"{name}\""))?)
 }
@@ -153,7 +145,7 @@ impl ParsedTransaction {
 
 impl ParsedCondition {
     fn read(object: &Map<String, Value>) -> Result<Self, String> {
-        let known = ["key", "exists", "revision", "create_revision", "version", "lease", "owner", "value", "is"];
+        let known = ["key", "exists", "revision", "create_revision", "version", "lease", "value", "is"];
         reject_unknown_fields(object, &[&known[..], &RANGE_FIELDS].concat())?;
         let (key, to) = match range(object)? {
             Some((from, to)) => (from, Some(to)),
@@ -177,7 +169,7 @@ impl ParsedCondition {
             ParsedTarget::CreateRevision(revision)
         } else if let Some(version) = number(object, "version")? {
             ParsedTarget::Version(version)
-        } else if let Some(owner) = lease_id(object)? {
+        } else if let Some(owner) = number(object, "lease")? {
             ParsedTarget::Owner(owner)
         } else if object.contains_key("value") {
             ParsedTarget::Value(bytes(object, "value")?)
@@ -264,9 +256,9 @@ impl ParsedStep {
         let mut known = vec!["op", "key", "optional"];
         known.extend(own);
         known.extend(has_value.then_some("value"));
-        known.extend(can_expire.then_some(["ttl", "lease", "owner"]).into_iter().flatten());
+        known.extend(can_expire.then_some(["ttl", "lease"]).into_iter().flatten());
         reject_unknown_fields(object, &known)?;
-        let lasts = match (object.get("ttl"), lease_id(object)?) {
+        let lasts = match (object.get("ttl"), number(object, "lease")?) {
             (Some(_), Some(_)) => return Err("a step can have \"ttl\" or \"lease\", but not both".to_owned()),
             (None, None) => Ttl::AsBefore,
             (None, Some(0)) => return Err("\"lease\" must be a lease id, and 0 is not valid".to_owned()),
@@ -332,7 +324,7 @@ mod tests {
         let whole = parse(
             r#"{"if":[{"key":"a","exists":false},{"key":"a","revision":7,"is":"<"},{"key":"a","value":"v","is":"!="}],
                 "then":[{"op":"put","key":"a","value":"1","ttl":"30s"},{"op":"increment","key":"n","by":-2,"optional":true},
-                        {"op":"keep","key":"a","ttl":"none"},{"op":"cas","key":"a","revision":3,"value":"x","owner":9}],
+                        {"op":"keep","key":"a","ttl":"none"},{"op":"cas","key":"a","revision":3,"value":"x","lease":9}],
                 "else":[{"op":"get","key":"a"},{"op":"remove","key":"a"}]}"#
                 .as_bytes(),
         )
@@ -368,9 +360,8 @@ mod tests {
             ("", "the input is empty"),
             (r#"{"then":[],"then":[]}"#, "\"then\" appears twice"),
             (r#"{"then":[{"op":"put","key":"a","value":"1","value":"2"}]}"#, "\"value\" appears twice"),
-            (r#"{"then":[{"op":"keep","key":"a","owner":0}]}"#, "0 is not valid"),
             (r#"{"then":[{"op":"keep","key":"a","lease":0}]}"#, "0 is not valid"),
-            (r#"{"if":[{"key":"a","lease":1,"owner":1}]}"#, "not both"),
+            (r#"{"if":[{"key":"a","owner":1}]}"#, "no field \"owner\""),
             (r#"{"then":[{"op":"remove_range"}]}"#, "no \"prefix\""),
             (r#"{"then":[{"op":"remove_range","from":"a","to":""}]}"#, "\"to\" is empty"),
             (r#"{"then":[{"else":[{"op":"scan","key":"a"}]}]}"#, "\"then\", 1: \"else\", 1: there is no field \"key\""),
@@ -380,7 +371,7 @@ mod tests {
             (r#"{"then":[{"op":"push","key":"a"}]}"#, "\"then\", 1: \"push\" is not an operation"),
             (r#"{"then":[{"op":"get","key":"a"},{"op":"put","key":"a"}]}"#, "\"then\", 2: no \"value\""),
             (r#"{"then":[{"op":"get","key":"a","ttl":"1s"}]}"#, "no field \"ttl\""),
-            (r#"{"then":[{"op":"put","key":"a","value":"","ttl":"1s","owner":1}]}"#, "not both"),
+            (r#"{"then":[{"op":"put","key":"a","value":"","ttl":"1s","lease":1}]}"#, "not both"),
             (r#"{"if":[{"key":"a"}],"then":[]}"#, "\"if\", 1: a condition needs one of"),
             (r#"{"if":[{"key":"a","version":1,"is":"=>"}],"then":[]}"#, "\"is\" must be one of"),
             (r#"{"if":[{"key":"a","value":"1","is":">="}],"then":[]}"#, "not supported for values"),
