@@ -12,8 +12,6 @@ pub enum Caution {
     UndecidedComparison,
     /// A revocation list has lost certificates (C-220).
     ShrunkRevocations,
-    /// A caller was admitted only by an exception for earlier versions (C-122, C-127).
-    ExcusedCaller,
     /// The start history was lost, so copies of data directories may go unnoticed (C-38).
     StartHistoryReset,
     /// The other members' starts are not stored, with the same effect.

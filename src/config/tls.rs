@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use client::Address;
-use datadir::layout::{self, Layout};
 use notation::{truth, unquoted, Notation, ParseError};
 use protocol::format::Member;
 use protocol::NodeId;
@@ -13,7 +12,7 @@ use raftkv::net::port::Port;
 use raftkv::net::tls::{
     Contents, Credentials, FileError, Files, KeyPair, Material, Mode, NodeRule, Policy, UserNames, DIALLING_FLAGS,
 };
-use raftkv::runtime::{is_inherited, CertifiedHosts, TlsConfig, Url};
+use raftkv::runtime::{CertifiedHosts, TlsConfig, Url};
 use rustls::pki_types::{DnsName, UnixTime};
 
 use super::source::{MergedSettings, Origin};
@@ -257,9 +256,7 @@ fn files(typed: &MergedSettings, id: NodeId, warnings: &mut Vec<String>) -> Resu
     for (key, given) in [("tls-crl", &settings.tls_crl), ("client-crl-file", &client_crl)] {
         crls.extend(path(key, given)?.map(|path| (key, path)));
     }
-    let dir = typed.etcd.as_ref().and_then(|etcd| layout::node_dir(&etcd.member.data_dir, Layout::Member).ok());
-    let are_inherited = dir.is_some_and(|dir| is_inherited(&dir));
-    let mut files = Files { node, dialling, server, client_ca, crls, are_inherited, flags: Vec::new() };
+    let mut files = Files { node, dialling, server, client_ca, crls, flags: Vec::new() };
     if typed.etcd.is_some() {
         files.flags = files.all().into_iter().map(|(key, _)| (key, typed.name(key))).collect();
     }

@@ -4,14 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
-use datadir::layout::{self, Layout};
 use notation::{existing_or_intended, unquoted};
-use raftkv::runtime::is_inherited;
 
 use super::table::{nearest, Rule, Takes, OBSOLETE, RESTRICT_IF_EMPTY};
 use super::yaml::{self, Key};
 use super::{go, member, working_directory};
-use crate::open_access::NAME_PARTS;
 use crate::{refuse, ConfigError};
 
 const PREFIX: &str = "ETCD_";
@@ -58,8 +55,6 @@ pub(super) struct Given {
     /// The names of everything that has no effect. Their values are dropped at once, because they may be passwords.
     pub(super) ignored: Vec<String>,
     pub(super) warnings: Vec<String>,
-    /// The warnings about keys that are ignored because etcd does not read them where they stand.
-    pub(super) misplaced: Vec<String>,
     pub(super) has_file: bool,
     pub(super) place: Place,
     /// The messages about the flags that cannot be honoured, which are reported together.
@@ -254,43 +249,17 @@ impl Given {
         self.get(name).map_or_else(|| format!("--{name}"), |value| value.source.clone())
     }
 
-    /// Adds the misplaced keys to a refusal, which may be about the lack of one of them.
-    pub(super) fn explain(&self, error: ConfigError) -> ConfigError {
-        match error {
-            ConfigError::Refused(why) if !self.misplaced.is_empty() => {
-                ConfigError::Refused(format!("{why}; {}", self.misplaced.join("; ")))
-            }
-            other => other,
-        }
-    }
-
     fn read_file(&mut self, file: &Value) -> Result<(), ConfigError> {
         let path = file.parse(|text| existing_or_intended(Path::new(text), is_variable(&file.source)))?;
         let yaml::File { keys, replaced } = yaml::read(&path).map_err(ConfigError::Refused)?;
         self.ignored.extend(replaced);
-        let meant_otherwise = |key: &Key| key.misplacement.is_some() || key.value.has_comma_in_item();
-        let is_read_as_before = keys.iter().any(meant_otherwise) && names_inherited_directory(&keys);
-        for Key { flag: name, mut value, misplacement } in keys {
-            if is_read_as_before && name.contains("-cert-allowed-") && value.has_comma_in_item() {
-                value.items.extend(go::phrases(&value.text));
-                self.warnings.push(format!(
-                    "{} {NAME_PARTS}, but only because the data directory is from version 0.4.0. Give each name an \
-                     item of its own",
-                    value.source
-                ));
-            }
-            let source = &value.source;
-            match misplacement {
-                None => {}
-                Some(_) if value.text.is_empty() => continue,
-                Some(why) if is_read_as_before => self.warnings.push(format!(
-                    "{source} applies only because the data directory is from version 0.4.0, and will be ignored after \
-                     a restore or on a new member: {why}. Move it"
-                )),
-                Some(why) => {
-                    self.misplaced.push(format!("{source} is ignored, as in etcd: {why}"));
-                    continue;
+        for Key { flag: name, value, misplacement } in keys {
+            if let Some(why) = misplacement {
+                // Applying the key could admit more than etcd does, and ignoring it could drop a protection (C-120).
+                if !value.text.is_empty() {
+                    self.refused.push(format!("{} is misplaced: {why}; move it there, or remove it", value.source));
                 }
+                continue;
             }
             match self.values.get(&name) {
                 // The sample files of old versions list keys that are gone, without values.
@@ -361,16 +330,6 @@ impl Value {
         (has_comment && is_variable(&self.source))
             .then_some("seems to end with a comment; in an environment file, a comment must be on its own line")
     }
-}
-
-/// Returns true if version 0.4.0 has made the member whose directory it finds with these keys. That version has read
-/// misplaced keys and split items at commas, so the member's users and its protection may depend on that (C-120).
-fn names_inherited_directory(keys: &[Key]) -> bool {
-    let value =
-        |flag: &str| keys.iter().find(|key| key.flag == flag && !key.value.text.is_empty()).map(|key| &key.value);
-    let data = member::data_dir(value("data-dir"), value("name"));
-    let data = working_directory::former(&data).unwrap_or_default().join(data);
-    layout::node_dir(&data, Layout::Member).is_ok_and(|dir| is_inherited(&dir))
 }
 
 /// Returns true if the source of a value is one of etcd's variables.

@@ -124,11 +124,10 @@ struct Translation<'a> {
 /// deployer writes the flags and an operator often cannot change them.
 pub(super) fn merge(mut typed: MergedSettings, args: &EtcdArgs) -> Result<MergedSettings, ConfigError> {
     let given = Given::read(args)?;
-    let refused = |refusals| given.explain(together(refusals));
     let Translation { settings, mut own, sources, warnings, mut ignored, refusals, .. } =
-        translate(&given).map_err(refused)?;
+        translate(&given).map_err(together)?;
     if !refusals.is_empty() && args.place != Place::ThisHost {
-        return Err(refused(refusals));
+        return Err(together(refusals));
     }
     typed.refusals = refusals.iter().map(ConfigError::to_string).collect();
     for key in OWNED {
@@ -199,7 +198,7 @@ fn translate(given: &Given) -> Result<Translation<'_>, Vec<ConfigError>> {
         quota_bytes: None,
         fixed: fixed.map(|(flag, value)| (flag.clone(), written(value))).collect(),
     };
-    let warnings = [&given.misplaced[..], &given.warnings[..]].concat();
+    let warnings = given.warnings.clone();
     let ignored = given.ignored.clone();
     let mut translation = Translation { given, settings, own, sources: BTreeMap::new(), warnings, ignored, refusals };
     member::place(&member, &mut translation.settings);

@@ -294,7 +294,7 @@ fn discovery_flags_are_ignored_once_the_directory_has_data_c120() {
 fn a_file_that_cannot_be_read_is_refused_with_its_line() {
     let laughs: String = (1..30).map(|level| format!("k{level}: &a{level} [*a{0}, *a{0}]\n", level - 1)).collect();
     for (text, why) in [
-        ("listen-client-urls: https://localhost:1\ncert-file: a", "needs --cert-file; cert-file (f:2) is ignored"),
+        ("listen-client-urls: https://localhost:1\ncert-file: a", "cert-file (f:2) is misplaced"),
         ("name: 'a\ndata-dir: d\ncors: b\n", "f:1: this is not YAML"),
         ("cors: ['a',\ndata-dir: d\nname: b\n", "f:2: this is not YAML"),
         ("name: a\n---\nname: b", "f:3: the file has a second document"),
@@ -331,7 +331,7 @@ fn settings_that_ask_for_nothing_give_only_warnings_c120() {
 }
 
 #[test]
-fn a_key_counts_only_at_its_place_unless_the_directory_is_inherited_c120() {
+fn a_misplaced_key_stops_the_start_c120() {
     let data = tempfile::tempdir().expect("a directory");
     let file = data.path().join("f");
     let read = |text: &str| {
@@ -348,38 +348,17 @@ fn a_key_counts_only_at_its_place_unless_the_directory_is_inherited_c120() {
         (format!("{of_clients}: {{client-cert-auth: true}}\n{of_clients}:"), "client-cert-auth", "only the last"),
     ];
     for (text, flag, place) in &cases {
-        let given = read(&format!("{data_dir}\n{text}"));
-        assert!(given.get(flag).is_none() && given.misplaced[0].contains(place), "{text}: {given:?}");
+        assert!(read(text).get(flag).is_none(), "{text}");
+        let said = in_file(format!("{data_dir}\n{text}"), "").expect_err(text);
+        assert!(said.contains("(f:2) is misplaced") && said.contains(place), "{text}: {said}");
     }
+    assert!(read("cert-file: ''").refused.is_empty(), "an empty value asks for nothing");
     let placed = read(&format!("{of_clients}: {{client-cert-auth: true}}\npeer-transport-security: {{crl-file: l}}"));
-    assert!(placed.get("client-cert-auth").and(placed.get("peer-crl-file")).is_some() && placed.misplaced.is_empty());
+    assert!(placed.get("client-cert-auth").and(placed.get("peer-crl-file")).is_some() && placed.refused.is_empty());
 
     let with_comma = format!("{data_dir}\n{of_clients}: {{allowed-cn: ['Acme, Inc.', b]}}");
     let names = |given: &Given| given.get("client-cert-allowed-cn").expect("a list").phrases();
     assert_eq!(names(&read(&with_comma)), ["Acme, Inc.", "b"]);
-
-    let dir = data.path().join("member/raftkv");
-    std::fs::create_dir_all(&dir).expect("a directory");
-    let place = Some((protocol::ClusterId(7), protocol::NodeId(1)));
-    let members = vec![(protocol::NodeId(1), "localhost:2380".to_owned())];
-    let record = datadir::enrol::Enrolment { place, members, ..Default::default() };
-    engine::node::enrolment::write(&base::disk::Disk::real(), &dir, &record).expect("stored");
-    for (text, flag, place) in &cases {
-        let given = read(&format!("{data_dir}\n{text}"));
-        assert!(given.get(flag).is_some() && given.warnings[0].contains(place), "{text}: {given:?}");
-    }
-    let inherited = read(&with_comma);
-    assert_eq!(names(&inherited), ["Acme, Inc.", "b", "Acme", "Inc.", "b"]);
-    assert!(inherited.warnings[0].contains("between its commas"), "{inherited:?}");
-    let in_section = format!("{of_clients}:\n  {data_dir}");
-    assert!(read(&in_section).get("data-dir").is_some());
-    // A damaged record has no place, so the file that 0.4.0 lacks decides.
-    std::fs::write(dir.join("members"), "damaged").expect("a file");
-    assert!(read(&in_section).get("data-dir").is_none());
-    std::fs::remove_file(dir.join("initial")).expect("a file");
-    assert!(read(&in_section).get("data-dir").is_some());
-    std::fs::write(dir.join("checks-sources"), "").expect("a marker");
-    assert!(read(&in_section).get("data-dir").is_none());
 }
 
 #[test]

@@ -35,8 +35,6 @@ pub(super) struct Certificates {
     /// The number of times that the revocation lists have changed. It changes under the lock of `state`, which provides
     /// the memory ordering.
     list_changes: AtomicU64,
-    /// Limits the warnings about members, which may dial often.
-    throttle: Mutex<LogThrottle>,
 }
 
 /// The current credentials and the status of their renewal.
@@ -98,7 +96,6 @@ impl Certificates {
             hosts: config.hosts.clone(),
             state: Mutex::new(state),
             list_changes: AtomicU64::new(0),
-            throttle: Mutex::default(),
         }
     }
 
@@ -126,23 +123,16 @@ impl Certificates {
         credentials.dial(stream, listed)
     }
 
-    /// Refuses a caller at the peer port whose certificate is only a server's, unless it covers the host of a recorded
-    /// member. Version 0.4.0 has admitted such members, so an upgrade would otherwise lose its majority (C-122).
-    /// A caller whose certificate is only a client's is restricted to the pages (C-253).
-    pub(super) fn check_caller(&self, stream: &mut Stream, process: &Process) -> io::Result<()> {
+    /// Restricts a caller at the peer port to the pages if its certificate is only a client's (C-253). Fails if the
+    /// certificate is not even that.
+    pub(super) fn check_caller(&self, stream: &mut Stream) -> io::Result<()> {
         let credentials = self.credentials();
         let Err(error) = credentials.check_caller(stream) else { return Ok(()) };
         let error = io::Error::other(error);
-        let why = tls::explain(&error);
-        if credentials.may_read_pages(stream) {
-            stream.restrict_to_pages(why);
-            return Ok(());
+        if !credentials.may_read_pages(stream) {
+            return Err(error);
         }
-        let member = self.recorded_member(stream, process).filter(|_| credentials.has_server_certificate(stream));
-        let Some(member) = member else { return Err(error) };
-        self.warn(format!(
-            "node {member} is admitted only because it is a member already: {why}. Replace its certificate"
-        ));
+        stream.restrict_to_pages(tls::explain(&error));
         Ok(())
     }
 
@@ -164,23 +154,6 @@ impl Certificates {
             hosts.extend(of_members.filter(|host| credentials.admits_host(stream, host)).map(str::to_owned));
         }
         Some(Source { address: remote.ip(), hosts })
-    }
-
-    /// Reports a caller that only an exception has admitted. Repeats in the server log are throttled.
-    pub(super) fn warn(&self, text: String) {
-        cautions::raise(Caution::ExcusedCaller, &text);
-        lock(&self.throttle).warn(system::now(), text);
-    }
-
-    /// Returns another member of this node's cluster whose host the caller's certificate covers.
-    pub(super) fn recorded_member(&self, stream: &Stream, process: &Process) -> Option<NodeId> {
-        let credentials = self.credentials();
-        let has_cluster = process.published.cluster() != ClusterId(0);
-        let is_covered =
-            |address: &str| Address::parse(address).is_ok_and(|at| credentials.admits_host(stream, at.host));
-        let members = process.published.members();
-        let mut recorded = members.iter().filter(|member| has_cluster && member.id != process.config.id);
-        recorded.find(|member| is_covered(&member.peer_address)).map(|member| member.id)
     }
 
     /// Returns warnings for the operator, which appear in the status and the server log.

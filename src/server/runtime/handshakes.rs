@@ -27,7 +27,7 @@ use crate::net::sockets::{Key, Ready, Socket, Sockets};
 use crate::net::stream::{Remote, Stream};
 use crate::net::timeout::timeout;
 use crate::net::tls::{self, Mode};
-use crate::runtime::connections::sources::{self, Source, Sources};
+use crate::runtime::connections::sources::Sources;
 use crate::runtime::plumbing::threads::{spawn, Place};
 use crate::runtime::shared::process::Process;
 use crate::{limits, system};
@@ -59,10 +59,6 @@ struct HandshakeLoop {
     called: Sender<Vec<Called>>,
     certificates: Arc<Certificates>,
     sources: Sources,
-    /// The data directory is from version 0.4.0, so members and metrics clients are admitted from any address.
-    tolerates_sources: bool,
-    /// The tolerated callers for which a lookup still has to show whether they need a warning.
-    tolerated: Vec<(Port, Source)>,
     process: Arc<Process>,
     recorder: Recorder,
 }
@@ -113,8 +109,6 @@ pub(super) fn spawn_for(
     let (seats, recorder, process) = (InTransit::default(), process.recorder(), process.clone());
     let thread = HandshakeLoop {
         sources: Sources::new(place.parking.clone()),
-        tolerates_sources: !sources::is_enforced(&process.config.data),
-        tolerated: Vec::new(),
         port,
         place,
         pending,
@@ -294,7 +288,7 @@ impl HandshakeLoop {
                 Ok(false) => {}
                 Ok(true) => {
                     if *stage == Stage::Accepting && stream.port() == Port::Peers {
-                        if let Err(error) = self.certificates.check_caller(stream, &self.process) {
+                        if let Err(error) = self.certificates.check_caller(stream) {
                             return self.fail(key, error);
                         }
                     }
@@ -313,44 +307,22 @@ impl HandshakeLoop {
         let port = stream.port();
         let is_accepted = !matches!(stage, Stage::Dialling(_));
         if let Some(source) = is_accepted.then(|| self.certificates.source(stream, &self.process)).flatten() {
-            let is_member =
-                || stream.why_no_node().is_none() && self.certificates.recorded_member(stream, &self.process).is_some();
-            if self.tolerates_sources && (port != Port::Peers || is_member()) {
-                self.tolerate(port, source);
-            } else if let Some(is_covered) = self.sources.is_covered(system::now(), &source) {
-                if !is_covered {
-                    return self.fail(key, io::Error::other(format!("{UNCOVERED}; {}", remedy(port))));
-                }
-            } else {
+            let Some(is_covered) = self.sources.is_covered(system::now(), &source) else {
                 self.pending[key].stage = Stage::Resolving;
                 return;
+            };
+            if !is_covered {
+                return self.fail(key, io::Error::other(format!("{UNCOVERED}; {}", remedy(port))));
             }
         }
         self.recorder.count(Counter::TlsHandshakes);
         self.hand_over(key);
     }
 
-    /// Warns if the caller would have been refused. Its connection does not wait for the lookups.
-    fn tolerate(&mut self, port: Port, source: Source) {
-        match self.sources.is_covered(system::now(), &source) {
-            Some(true) => {}
-            Some(false) => self.certificates.warn(format!(
-                "{} is admitted only because the data directory is from an earlier version: {UNCOVERED}; {}",
-                source.address,
-                remedy(port)
-            )),
-            None if self.tolerated.len() < limits::tls::SOURCE_LOOKUPS_MAX => self.tolerated.push((port, source)),
-            None => {}
-        }
-    }
-
     fn check_sources_again(&mut self) {
         let resolving = self.pending.iter().filter(|(_, pending)| pending.stage == Stage::Resolving);
         for key in resolving.map(|(key, _)| key).collect::<Vec<_>>() {
             self.check_source(key);
-        }
-        for (port, source) in std::mem::take(&mut self.tolerated) {
-            self.tolerate(port, source);
         }
     }
 

@@ -85,7 +85,6 @@ pub use addresses::lookup::{ask_each, look_up};
 pub use addresses::routes::{Choice, Routes};
 use bulk_worker::BulkWorker;
 use connections::peers::Peers;
-pub use connections::sources::is_inherited;
 use io_loop::IoThreads;
 use lifecycle::running::Server;
 use lifecycle::{start, start_signal, takeover};

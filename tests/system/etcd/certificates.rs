@@ -39,7 +39,7 @@ fn members_can_share_one_self_signed_certificate_and_take_gos_key_exchanges_c126
 }
 
 #[test]
-fn a_server_certificate_is_enough_only_for_a_recorded_member_c122() {
+fn a_server_certificate_is_not_enough_for_dialling_c122() {
     let mut deployed = Deployed::prepare("server-only", 2);
     let ca = Identity::ca();
     let dir = deployed.cluster.dir.clone();
@@ -56,13 +56,12 @@ fn a_server_certificate_is_enough_only_for_a_recorded_member_c122() {
 
     start(&mut deployed, [DIALLING; 2]);
     (0..2).for_each(|node| deployed.wait_until_ready(node));
-    assert!(!is_logged(&deployed, "only because it is a member already"));
-    deployed.cluster.kill_all();
 
-    // Like a node of version 0.4.0, the second member would refuse the certificate for dialling.
-    start(&mut deployed, [DIALLING, ""]);
-    (0..2).for_each(|node| deployed.wait_until_ready(node));
-    wait_for_line(&deployed, "only because it is a member already");
+    // The certificate covers the host of a recorded member, which is no exception.
+    let server_only = issue(&ca, &["127.0.0.1"], &[ServerAuth]);
+    let mut stream = secure(&deployed.cluster.ports.peer(0), &ca, Some(&server_only));
+    let error = request(&mut stream, "GET /version", "").expect_err("it is refused");
+    assert!(error.to_string().contains("alert"), "{error}");
 }
 
 #[test]
@@ -82,7 +81,7 @@ fn members_leave_out_a_certificate_for_dialling_that_the_others_would_refuse_c12
 }
 
 #[test]
-fn only_a_directory_of_an_earlier_version_admits_a_member_from_an_uncovered_address_c127() {
+fn a_member_is_refused_at_an_uncovered_address_whatever_its_directory_c127() {
     let mut deployed = Deployed::prepare("sources", 2);
     let ca = Identity::ca();
     let dir = deployed.cluster.dir.clone();
@@ -101,72 +100,35 @@ fn only_a_directory_of_an_earlier_version_admits_a_member_from_an_uncovered_addr
     restart(&mut deployed, "--peer-skip-client-san-verification");
     (0..2).for_each(|node| deployed.wait_until_ready(node));
 
+    // A directory of 0.4.0 lacks this file.
+    for node in 0..2 {
+        std::fs::remove_file(dir.join(format!("node-{node}/member/raftkv/checks-sources"))).expect("a marker");
+    }
     restart(&mut deployed, "");
     wait_for_line(&deployed, "(its certificate does not cover the address that it calls from");
-
-    for node in 0..2 {
-        std::fs::remove_file(dir.join(format!("node-{node}/member/raftkv/checks-sources"))).expect("a marker");
-    }
-    restart(&mut deployed, "");
-    (0..2).for_each(|node| deployed.wait_until_ready(node));
-    wait_for_line(&deployed, "127.0.0.1 is admitted only because the data directory is from an earlier version");
 }
 
 #[test]
-fn members_of_an_earlier_version_keep_an_unfit_issuer_of_their_own_and_no_other_c126() {
-    let mut deployed = Deployed::prepare("inherited", 2);
+fn a_member_does_not_start_with_an_unfit_issuer_whatever_its_directory_c126() {
+    let mut deployed = Deployed::prepare("unfit-issuer", 1);
     let dir = deployed.cluster.dir.clone();
     let ca = Identity::ca();
-    let unfit = ca.renamed(pki::params("authority", &[]));
-    let stranger = Identity::self_signed(pki::params("stranger", &[]));
     ca.node().install(&dir, "peer", &ca.pem);
-    start(&mut deployed, [""; 2]);
-    (0..2).for_each(|node| deployed.wait_until_ready(node));
+    let flags = format!("{} {PEER_TLS}", deployed.flags(0, ["http", "https"]));
+    deployed.start(0, &flags);
+    deployed.wait_until_ready(0);
     deployed.cluster.kill_all();
 
-    ca.node().install(&dir, "peer", &format!("{}{}", stranger.pem, unfit.pem));
-    let refusal = |deployed: &mut Deployed, more: &str| {
-        deployed.start(0, &format!("{} {PEER_TLS} {more}", deployed.flags(0, ["https"; 2])));
-        assert_eq!(deployed.cluster.wait_exit(0, super::LONG), Some(78));
-        deployed.log(0)
-    };
-    let for_clients = "--cert-file=peer.cert --key-file=peer.key";
-    assert!(refusal(&mut deployed, for_clients).contains("issuer that is not a CA"));
-    for node in 0..2 {
-        std::fs::remove_file(dir.join(format!("node-{node}/member/raftkv/checks-sources"))).expect("a marker");
-    }
-    let with_same_ca = format!("{for_clients} --trusted-ca-file=peer.ca");
-    assert!(refusal(&mut deployed, &with_same_ca).contains("the clients of that issuer would now be refused"));
-
-    start(&mut deployed, [""; 2]);
-    (0..2).for_each(|node| deployed.wait_until_ready(node));
-    deployed.wait_for_line(0, "no new member can start with it");
-
-    let beside_intermediate = ca.issue(pki::ca_params("other"), |_| {});
-    for (kind, caller, is_admitted) in [
-        ("member", ca.node(), true),
-        ("stranger", stranger.node(), false),
-        ("beside", beside_intermediate.node(), false),
-    ] {
-        let mut stream = secure(&deployed.cluster.ports.peer(0), &ca, Some(&caller));
-        let error = request(&mut stream, "GET /", "").err().map(|error| error.to_string());
-        assert_eq!(!error.is_some_and(|error| error.contains("alert")), is_admitted, "{kind}");
-    }
-
-    // The survivor of a forced recovery starts again with the same files, even if a crash has left it no record.
-    for more in ["--force-new-cluster", ""] {
-        deployed.cluster.kill_all();
-        if more.is_empty() {
-            std::fs::remove_file(dir.join("node-0/member/raftkv/members")).expect("a record");
-        }
-        deployed.start(0, &format!("{} {PEER_TLS} {more}", deployed.flags(0, ["http", "https"])));
-        deployed.wait_until_ready(0);
-    }
+    std::fs::remove_file(dir.join("node-0/member/raftkv/checks-sources")).expect("a marker");
+    ca.node().install(&dir, "peer", &ca.renamed(pki::params("authority", &[])).pem);
+    deployed.start(0, &flags);
+    assert_eq!(deployed.cluster.wait_exit(0, super::LONG), Some(78));
+    assert!(deployed.log(0).contains("issuer that is not a CA"));
 }
 
 #[test]
-fn a_directory_that_is_new_to_etcds_flags_is_not_taken_for_an_earlier_versions_c127() {
-    let mut deployed = Deployed::prepare("not-inherited", 1);
+fn a_directory_that_is_new_to_etcds_flags_is_marked_for_a_downgrade_c127() {
+    let mut deployed = Deployed::prepare("marked", 1);
     deployed.start_plain("");
     deployed.cluster.kill_all();
     // A node with raftkv's own settings has none of these files.
@@ -175,38 +137,18 @@ fn a_directory_that_is_new_to_etcds_flags_is_not_taken_for_an_earlier_versions_c
         std::fs::remove_file(dir.join(name)).expect("a file");
     }
     deployed.start_plain("");
-    assert!(!raftkv::runtime::is_inherited(&dir));
+    assert!(dir.join("checks-sources").exists());
 }
 
 #[test]
-fn an_unfit_intermediate_stops_an_upgrade_only_if_it_is_the_clients_ca_c126() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let root = Identity::ca();
-    let unfit = root.issue(pki::ca_params("members"), |params| params.key_usages = vec![DigitalSignature]);
-    unfit.node().install(dir.path(), "peer", &root.pem);
-    let check = |of_clients: &str| {
-        let [cert, key, ca, client_ca] =
-            ["peer.cert", "peer.key", "peer.ca", "clients.ca"].map(|name| dir.path().join(name));
-        std::fs::write(&client_ca, of_clients).expect("a file");
-        let node = Some((KeyPair { cert, key }, ca));
-        let files = Files { node, client_ca: Some(client_ca), are_inherited: true, ..Files::default() };
-        Contents::read(&files).expect("files").check(&NodeRule::Host { own: "127.0.0.1".to_owned() })
-    };
-    let warnings = check(&root.pem).expect("the root can issue client certificates").warnings;
-    assert!(warnings[0].why.contains("any client with the same issuers may be refused"), "{warnings:?}");
-    let refusal = check(&format!("{}{}", root.pem, unfit.pem)).err().expect("it is refused");
-    assert!(refusal.why.contains("the clients of that issuer would now be refused"), "{refusal:?}");
-}
-
-#[test]
-fn a_member_of_an_earlier_version_warns_of_a_ca_whose_clients_it_now_refuses_c126() {
+fn a_member_warns_of_a_ca_whose_clients_it_refuses_c126() {
     let dir = tempfile::tempdir().expect("a directory");
     let ca = Identity::ca();
     let warnings = |trusted: &Identity| {
         ca.node().install(dir.path(), "own", &trusted.pem);
         let [cert, key, client_ca] = ["own.cert", "own.key", "own.ca"].map(|name| dir.path().join(name));
         let server = Some(KeyPair { cert, key });
-        let files = Files { server, client_ca: Some(client_ca), are_inherited: true, ..Files::default() };
+        let files = Files { server, client_ca: Some(client_ca), ..Files::default() };
         let checked = Contents::read(&files).expect("files").check(&NodeRule::Host { own: "127.0.0.1".to_owned() });
         checked.expect("the files are usable").warnings
     };

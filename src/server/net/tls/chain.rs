@@ -2,7 +2,6 @@
 //!
 //! webpki verifies chains. Under etcd's flags, Go's rules apply instead, which are in [`super::go_chain`].
 
-use std::slice;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,8 +21,6 @@ pub struct TrustedCa {
     pub(super) certificate: CertificateDer<'static>,
     /// One of etcd's flags names the CA's file.
     follows_go: bool,
-    /// The intermediates of this node's own chain, if that ends here and only version 0.4.0 accepts it (C-126).
-    pub(super) excused: Option<Vec<CertificateDer<'static>>>,
 }
 
 /// The side of a connection that presents a certificate.
@@ -38,7 +35,7 @@ impl TrustedCa {
     pub fn new(certificate: CertificateDer<'static>, rule: &NodeRule) -> Option<TrustedCa> {
         let mut store = RootCertStore::empty();
         store.add(certificate.clone()).ok()?;
-        Some(TrustedCa { anchor: store.roots.pop()?, certificate, follows_go: rule.is_etcds(), excused: None })
+        Some(TrustedCa { anchor: store.roots.pop()?, certificate, follows_go: rule.is_etcds() })
     }
 
     /// Returns the certificate if it has name constraints.
@@ -51,14 +48,6 @@ impl TrustedCa {
     pub(super) fn is_revocable(&self) -> bool {
         let is_root = |ca: X509Certificate<'_>| ca.subject().as_raw() == ca.issuer().as_raw();
         !(self.follows_go && certificate::parse(&self.certificate).is_some_and(is_root))
-    }
-
-    /// Returns true if a server certificate has no other issuers than the excused ones, and is valid apart from them.
-    fn excuses(&self, own: &CertificateDer<'_>, intermediates: &[CertificateDer<'_>], now: UnixTime) -> bool {
-        let Some(excused) = &self.excused else { return false };
-        let is_excused = |presented: &&CertificateDer<'_>| excused.iter().any(|known| known[..] == presented[..]);
-        let path: Vec<_> = intermediates.iter().filter(is_excused).cloned().collect();
-        verify_by_webpki(slice::from_ref(self), Usage::Server, own, &path, now).is_ok()
     }
 }
 
@@ -76,9 +65,6 @@ pub fn verify_issued(
     intermediates: &[CertificateDer<'_>],
     now: UnixTime,
 ) -> Result<(), Error> {
-    if usage == Usage::Server && ca_certs.iter().any(|ca| ca.excuses(own, intermediates, now)) {
-        return Ok(());
-    }
     if ca_certs.iter().any(|ca| ca.follows_go) {
         return Ok(go_chain::verify(ca_certs, usage, own, intermediates, now)?);
     }

@@ -165,18 +165,12 @@ impl Credentials {
         counts && session.chain().first().is_some_and(|theirs| certificate::may_claim(theirs, host))
     }
 
-    /// Checks the caller of an accepted peer connection. The handshake also lets a caller pass that has only a server
-    /// or only a client certificate, for which this fails under etcd's flags (C-122).
+    /// Checks the caller of an accepted peer connection. The handshake also lets a caller pass that has only a client
+    /// certificate, for which this fails under etcd's flags (C-122).
     pub fn check_caller(&self, stream: &Stream) -> Result<(), rustls::Error> {
         let chain =
             stream.tls().filter(|_| self.policy.nodes.is_etcds()).and_then(|session| session.chain().split_first());
         chain.map_or(Ok(()), |(own, intermediates)| self.nodes.verify_caller(own, intermediates, UnixTime::now()))
-    }
-
-    /// Returns true if a caller's certificate would be that of a node if the node were dialled.
-    pub fn has_server_certificate(&self, stream: &Stream) -> bool {
-        let chain = stream.tls().and_then(|session| session.chain().split_first());
-        chain.is_some_and(|(own, intermediates)| self.nodes.verify(own, intermediates, UnixTime::now()).is_ok())
     }
 
     /// Returns true if etcd would admit a caller at its peer port (C-253).

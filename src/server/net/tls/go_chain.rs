@@ -202,8 +202,8 @@ fn is_empty_list_of_usages(extension: &X509Extension<'_>) -> bool {
     matches!((extension.parsed_extension(), extension.value), (ParsedExtension::ExtendedKeyUsage(_), [0x30, 0]))
 }
 
-/// Returns true for an extension that only helps to find a key or an issuer. Older versions of Go and raftkv 0.4.0
-/// trust a CA that marks it as critical, so refusing that CA would stop an upgraded member.
+/// Returns true for an extension that only helps to find a key or an issuer. Older versions of Go trust a CA
+/// that marks it as critical, so refusing that CA would stop a member that has run with etcd.
 fn only_locates(extension: &X509Extension<'_>) -> bool {
     matches!(
         extension.parsed_extension(),

@@ -10,7 +10,7 @@ use rustls::sign::CertifiedKey;
 use rustls::{CertificateError, Error, InconsistentKeys};
 
 use super::certificate::{self, Validity};
-use super::chain::{verify_by_webpki, verify_issued, TrustedCa, Usage};
+use super::chain::{verify_issued, TrustedCa, Usage};
 use super::pem::{FileError, PemFile};
 use super::revocations::Revocations;
 use super::verifier::{NodeVerifier, Trust, PROVIDER};
@@ -25,7 +25,6 @@ pub struct Contents {
     server: Option<Pair>,
     client_ca: Option<PemFile>,
     crls: Vec<PemFile>,
-    are_inherited: bool,
 }
 
 #[derive(PartialEq, Eq)]
@@ -78,7 +77,6 @@ impl Contents {
             server: files.server.as_ref().map(|own| pair(["tls-server-cert", "tls-server-key"], own)).transpose()?,
             client_ca: files.client_ca.as_ref().map(|path| PemFile::read("tls-client-ca", path)).transpose()?,
             crls: read_crls(files)?,
-            are_inherited: files.are_inherited,
         })
     }
 
@@ -97,14 +95,10 @@ impl Contents {
     pub fn check_at(self, rule: &NodeRule, now: UnixTime) -> Result<Material, FileError> {
         let node_cas = self.node.as_ref().map(|(_, ca)| read_ca_certs(ca, rule)).transpose()?;
         let (ca_certs, of_cas) = node_cas.unwrap_or_default();
-        let mut trust = Trust { ca_certs, revocations: read_revocations(&self.crls)? };
+        let trust = Trust { ca_certs, revocations: read_revocations(&self.crls)? };
         let client_ca_certs =
             self.client_ca.as_ref().map(|ca| read_ca_certs(ca, rule)).transpose()?.map(|(all, _)| all);
         let of_clients = client_ca_certs.as_deref().unwrap_or_default();
-        let mut warnings = Vec::new();
-        if self.are_inherited {
-            warnings.extend(self.excuse_issuers(&mut trust.ca_certs, of_clients, rule, now)?);
-        }
         let unusable =
             Vec::from_iter(self.node.iter().flat_map(|(_, file)| unusable_cas(file, &trust.ca_certs, |_| Ok(()))));
         let node = self.node.as_ref().map(|(own, _)| own.identity(&trust, of_cas, rule, now)).transpose();
@@ -113,7 +107,7 @@ impl Contents {
             error.why.extend(unusable.iter().map(|ca| format!(". In {}, {}", ca.path.display(), ca.why)));
             error
         })?;
-        warnings.extend(unusable);
+        let mut warnings = unusable;
         let check = |ca: &TrustedCa| if rule.is_etcds() { go_chain::check_issuer_of_clients(ca, now) } else { Ok(()) };
         warnings.extend(self.client_ca.iter().flat_map(|file| unusable_cas(file, of_clients, check)));
         let (mut identity, of_node) = node.unzip();
@@ -145,42 +139,8 @@ impl Contents {
         })
     }
 
-    /// Excuses the issuers of this node's certificate if only version 0.4.0 accepts them, and returns a warning. They
-    /// have made this member, so they gain nothing by standing for the others (C-126). Clients get no such excuse. If
-    /// their CA is an unfit one of these, the upgrade must therefore stop at its first member.
-    fn excuse_issuers(
-        &self,
-        ca_certs: &mut [TrustedCa],
-        of_clients: &[TrustedCa],
-        rule: &NodeRule,
-        now: UnixTime,
-    ) -> Result<Option<FileError>, FileError> {
-        let Some((pair, _)) = &self.node else { return Ok(None) };
-        let chain = pair.certified_key(rule)?.cert;
-        let (own, intermediates) = chain.split_first().expect("a file without a certificate is refused");
-        let Err(error) = verify_issued(ca_certs, Usage::Server, own, intermediates, now) else { return Ok(None) };
-        let is_issuer =
-            |ca: &TrustedCa| verify_by_webpki(slice::from_ref(ca), Usage::Server, own, intermediates, now).is_ok();
-        let Some(ca) = ca_certs.iter_mut().find(|ca| is_issuer(ca)) else { return Ok(None) };
-        let why = explain_invalid_node_cert(&error, own, rule);
-        let report = |consequence: &str| {
-            pair.cert.error(format!(
-                "{why}. Version 0.4.0 accepted that, but {consequence}. Correct the issuer's certificate, keeping its \
-                 name and key, and install it on all members before the next restart"
-            ))
-        };
-        let is_shared = |other: &&TrustedCa| **other == *ca || intermediates.contains(&other.certificate);
-        let is_fit = |other: &TrustedCa| go_chain::check_issuer_of_clients(other, now).is_ok();
-        let has_fit_copy = |shared: &TrustedCa| of_clients.iter().any(|copy| copy == shared && is_fit(copy));
-        if !of_clients.iter().filter(is_shared).all(has_fit_copy) {
-            return Err(report("the clients of that issuer would now be refused"));
-        }
-        ca.excused = Some(intermediates.to_vec());
-        Ok(Some(report("no new member can start with it, and any client with the same issuers may be refused")))
-    }
-
-    /// Gives `identity` its certificate for dialling, unless other nodes would refuse that. Version 0.4.0 has ignored
-    /// the file, so its faults must not cost an upgraded cluster its majority (C-122). Returns the warnings.
+    /// Gives `identity` its certificate for dialling, unless other nodes would refuse that. The faults of that file must
+    /// not cost the cluster its majority, if the node's other certificate would do (C-122). Returns the warnings.
     fn add_dialling(
         &self,
         identity: &mut Identity,

@@ -116,8 +116,6 @@ pub struct Files {
     pub client_ca: Option<PathBuf>,
     /// Files of revocation lists, each with the setting that names it.
     pub crls: Vec<(&'static str, PathBuf)>,
-    /// The files are those of a member that version 0.4.0 has started under etcd's flags, with fewer checks (C-126).
-    pub are_inherited: bool,
     /// Under etcd's flags, the flag that stands for each setting, as the user wrote it.
     pub flags: Vec<(&'static str, String)>,
 }

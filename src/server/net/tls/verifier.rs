@@ -67,8 +67,8 @@ pub fn hint(ca: &TrustedCa) -> DistinguishedName {
     named(&hex::encode(&hash.as_ref()[..16]))
 }
 
-/// Returns the name by which a node announces that it accepts certificates that are only for dialling. Version 0.4.0
-/// refuses them.
+/// Returns the name by which a node announces that it accepts certificates that are only for dialling. A node without
+/// such a certificate of its own refuses them.
 pub fn dialling_hint() -> DistinguishedName {
     named("accepts certificates for clients")
 }
@@ -309,12 +309,10 @@ impl ClientCertVerifier for NodeVerifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        // A server certificate alone is enough for a recorded member, and a client certificate for the pages. Both pass
-        // the handshake, and `Credentials::check_caller` then tells them from a node's.
-        let has_other_use =
-            || self.verify(own, intermediates, now).is_ok() || self.may_read_pages(own, intermediates, now);
+        // A client certificate is enough for the pages. It passes the handshake, and `Credentials::check_caller` then
+        // distinguishes it from a node's.
         match self.verify_caller(own, intermediates, now) {
-            Err(error) if !has_other_use() => Err(error),
+            Err(error) if !self.may_read_pages(own, intermediates, now) => Err(error),
             _ => Ok(ClientCertVerified::assertion()),
         }
     }

@@ -6,24 +6,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, ToSocketAddrs as _};
-use std::path::Path;
 use std::sync::{Arc, Mutex};
 
-use base::disk::{Disk, Failed};
 use base::mailbox::Parking;
 use base::time::{Span, Time};
-use engine::node::enrolment::INITIAL_NAME;
 
 use crate::limits::tls::{SOURCE_ANSWER_MS, SOURCE_LOOKUPS_MAX};
 use crate::logging::lock;
 use crate::system;
-
-/// The empty file in a data directory whose node refuses every caller that fails the check. Version 0.4.0 had no check
-/// and no such file, so its clusters may depend on callers that fail it.
-const MARKER: &str = "checks-sources";
-/// The empty file in a data directory that was found to be from version 0.4.0. The node's record shows that too, but
-/// not during a forced recovery, or if it is damaged.
-const INHERITED: &str = "inherited";
 
 /// The address of a caller, and the hosts that its certificate names.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -53,38 +43,6 @@ enum Question {
 
 /// The pairs of a name and an address that belong together. A failed lookup has none.
 type Answer = Vec<(String, IpAddr)>;
-
-/// Makes the node in `dir` refuse every caller that fails the check, from now on.
-pub(in crate::runtime) fn enforce(disk: &Disk, dir: &Path) -> Result<(), Failed> {
-    mark(disk, dir, MARKER)
-}
-
-/// Keeps [`is_inherited`] true whatever happens to the node's record.
-pub(in crate::runtime) fn keep_inherited(disk: &Disk, dir: &Path) -> Result<(), Failed> {
-    mark(disk, dir, INHERITED)
-}
-
-fn mark(disk: &Disk, dir: &Path, name: &str) -> Result<(), Failed> {
-    let path = dir.join(name);
-    if !path.exists() {
-        disk.create(&path).map_err(Failed::to("create", &path))?;
-    }
-    disk.sync_dir(dir).map_err(Failed::to("sync", dir))
-}
-
-pub(in crate::runtime) fn is_enforced(dir: &Path) -> bool {
-    dir.join(MARKER).try_exists().unwrap_or(true)
-}
-
-/// Returns true if the node in `dir` has got its place in a cluster under version 0.4.0.
-pub fn is_inherited(dir: &Path) -> bool {
-    let is_shown_by_record = || {
-        let record = datadir::enrol::peek(dir);
-        // A forced recovery clears the place, and a damaged record reads as forced. 0.4.0 writes no `initial`.
-        record.place.is_some() || record.is_forced && !dir.join(INITIAL_NAME).exists()
-    };
-    !is_enforced(dir) && (dir.join(INHERITED).exists() || is_shown_by_record())
-}
 
 impl Sources {
     pub(in crate::runtime) fn new(parking: Arc<Parking>) -> Sources {

@@ -1,6 +1,8 @@
 //! Opens the data directory at startup: first the reserved space, then the node's files ([`engine::node::startup`]). Also restarts the process.
 
-use base::disk::Disk;
+use std::path::Path;
+
+use base::disk::{Disk, Failed};
 use base::{exit, limits};
 use datadir::data_directory::{is_log_or_meta, DataDirectory, FormerIdentity};
 use datadir::enrol::{self, Place};
@@ -14,7 +16,6 @@ use protocol::member_list::BackupMark;
 use storage::space::{self, Space};
 use storage::wal;
 
-use crate::runtime::connections::sources;
 use crate::runtime::shared::process::Process;
 use crate::runtime::shared::settings::Config;
 use crate::runtime::StartError;
@@ -63,15 +64,6 @@ fn find_place(config: &mut Config) -> Result<Option<Place>, StartError> {
 pub(in crate::runtime) fn open(config: &mut Config) -> Result<Opened, StartError> {
     let refused = |text| StartError { exit_code: exit::REFUSED, text };
     let was_enrolled = DataDirectory::new(&Disk::real(), &config.data).has_enrolment();
-    let is_inherited = sources::is_inherited(&config.data);
-    if let Some(member) = config.etcd.as_ref().filter(|_| is_inherited) {
-        // A forced recovery keeps the member's settings and certificates, and so must keep what they mean. Any other
-        // start keeps the record, and must succeed on a full disk.
-        let kept = sources::keep_inherited(&Disk::real(), &config.data);
-        if member.forces_new_cluster {
-            kept?;
-        }
-    }
     let place = find_place(config)?;
     let dir = &config.data;
     let disk = Disk::anchored(dir, is_log_or_meta)?;
@@ -104,11 +96,9 @@ pub(in crate::runtime) fn open(config: &mut Config) -> Result<Opened, StartError
         open().map_err(unopened)
     })?;
     let beginning = storage.beginning.as_ref();
-    // A node that had no cluster, or had raftkv's own settings, cannot depend on what an earlier version has made of
-    // etcd's flags (C-127).
     let is_new = former.is_none() && (storage.recovered.identity.is_none() || beginning.is_some());
-    if place.is_some() && (is_new || !was_enrolled) && !is_inherited {
-        sources::enforce(&disk, dir)?;
+    if place.is_some() && (is_new || !was_enrolled) {
+        mark_for_downgrade(&disk, dir)?;
     }
     // The restore has named the founders, so the flags need not.
     if let Some(beginning) = beginning.filter(|beginning| place.is_some() && beginning.members.len() > 1) {
@@ -116,6 +106,16 @@ pub(in crate::runtime) fn open(config: &mut Config) -> Result<Opened, StartError
     }
     let formation = beginning.map(|beginning| restore::formation(dir, &config.members, beginning));
     Ok(Opened { formation: formation.transpose().map_err(refused)?, disk, storage, space, former, place })
+}
+
+/// Marks a directory that is new under etcd's flags. Version 0.9.0 would otherwise take it for one of 0.4.0, and relax
+/// its checks of certificates after a downgrade (C-127).
+fn mark_for_downgrade(disk: &Disk, dir: &Path) -> Result<(), Failed> {
+    let path = dir.join("checks-sources");
+    if !path.exists() {
+        disk.create(&path).map_err(Failed::to("create", &path))?;
+    }
+    disk.sync_dir(dir).map_err(Failed::to("sync", dir))
 }
 
 /// Moves damaged data aside when acknowledged writes were lost, so that the node can fetch a new copy from its peers. A node without peers
