@@ -58,7 +58,7 @@ measured! {
         LogReads = "log_reads",
         /// Snapshots taken.
         SnapshotsTaken = "snapshots_taken",
-        /// Snapshots whose state was replaced. It stays 0, because a fetch waits for the snapshot in progress.
+        /// Always 0. It exists only so that queries which name it keep working.
         SnapshotsAbandoned = "snapshots_abandoned",
         /// Snapshots from other nodes that replaced this node's state.
         SnapshotsInstalled = "snapshots_installed",

@@ -96,10 +96,7 @@ impl SnapshotWriter {
                 return Time::NEVER;
             }
             Ok(Progress::Done(summary)) => Ok(finished(&summary, shared)),
-            Ok(Progress::Abandoned) => {
-                shared.recorder.count(Counter::SnapshotsAbandoned);
-                Err(NotTaken::Failed("its view of the state was closed".to_owned()))
-            }
+            Ok(Progress::Abandoned) => Err(NotTaken::Failed("its view of the state was closed".to_owned())),
             Err(error) => Err(not_taken(&error)),
         };
         self.active = None;
