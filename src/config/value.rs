@@ -89,7 +89,7 @@ impl Notation for Rate {
 pub enum ClusterLevel {
     /// The level rises when a request needs it.
     Auto,
-    /// The level stays unchanged.
+    /// The level does not rise above the one that every cluster has.
     Hold,
 }
 

@@ -152,8 +152,8 @@ impl Kind {
         )
     }
 
-    /// Whether a node reports this kind without a note. Clients of 0.4.0 take a note of an unknown kind for a problem,
-    /// so every warning that they do not know has its text in the name of a counter.
+    /// Whether a node reports this kind without a note. The text of such a warning is in the name of a counter, as the
+    /// specification of STATUS says.
     fn is_without_note(self) -> bool {
         use Kind::*;
         self.is_warning() && !matches!(self, ReloadFailed | HistoryShort | LessMemory)

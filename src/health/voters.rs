@@ -38,19 +38,19 @@ pub fn learner_counter(node: u32) -> String {
     format!("{LEARNER_PREFIX}{node}")
 }
 
-/// The voters among the members that a node lists. Versions before 0.9.0 name no learners, so all count.
+/// The voters among the members that a node lists.
 pub(crate) fn voters_of(status: &NodeStatus) -> Vec<u32> {
     let votes = |id: &u32| status.counters.iter().all(|(name, _)| *name != learner_counter(*id));
     status.members.iter().map(|member| member.id.0).filter(votes).collect()
 }
 
 impl Voters {
-    /// Determines the voters from the leader's member list. Older versions report an empty list; all their nodes are voters.
+    /// Determines the voters from the leader's member list. If that has not arrived, all nodes count as voters.
     pub fn of(nodes: &[Node], members: &Members) -> Voters {
-        let is_old = members.members.is_empty();
+        let lacks_list = members.members.is_empty();
         let state = |id: u32| members.members.iter().find(|state| state.member.id.0 == id);
-        let votes = |id: &u32| state(*id).map_or(is_old, |state| state.vote == Vote::Has);
-        Voters::judge(nodes, votes, |id| state(id).is_some_and(|state| state.is_connected), is_old)
+        let votes = |id: &u32| state(*id).map_or(lacks_list, |state| state.vote == Vote::Has);
+        Voters::judge(nodes, votes, |id| state(id).is_some_and(|state| state.is_connected), lacks_list)
     }
 
     /// Determines the voters from the status of the leader.
@@ -60,15 +60,20 @@ impl Voters {
         Voters::judge(nodes, |id| voters.contains(id), is_connected, false)
     }
 
-    /// `is_connected` says whether the leader is connected with a node, which is unknown if it `is_old`.
-    fn judge(nodes: &[Node], votes: impl Fn(&u32) -> bool, is_connected: impl Fn(u32) -> bool, is_old: bool) -> Voters {
+    /// `is_connected` says whether the leader is connected with a node, which is unknown if it `lacks_list`.
+    fn judge(
+        nodes: &[Node],
+        votes: impl Fn(&u32) -> bool,
+        is_connected: impl Fn(u32) -> bool,
+        lacks_list: bool,
+    ) -> Voters {
         let leads = |node: &Node| node.status.as_ref().is_some_and(|status| status.role == Role::Leader);
         let has_leader = nodes.iter().any(leads);
         // A node that answers clients still counts as unavailable while it is not connected to the leader.
         let is_up = |node: &Node| {
             let is_connected = node.id.is_some_and(&is_connected);
             match node.has_cluster() {
-                true => is_connected || leads(node) || !has_leader || is_old,
+                true => is_connected || leads(node) || !has_leader || lacks_list,
                 false => is_connected && node.denied.is_some(),
             }
         };

@@ -50,8 +50,8 @@ def upgrade_and_downgrade(configure) -> None:
     rolling_restart(laptop, nodes)
     on_each(nodes, check_runs_installed_program)
     version = laptop.sh("raftkv --version").split()[1]
-    assert laptop.follow(UPGRADE[6], "raftkv status").split() == [version] * 3
-    assert int(laptop.follow(MANUAL["upgrade"]["Feature levels"], "raftkv status")) >= 3
+    assert laptop.follow(UPGRADE[5], "raftkv status").split() == [version] * 3
+    assert int(laptop.follow(MANUAL["upgrade"]["Feature levels"], "raftkv status")) == 8
     writer.check()
 
     for node in nodes:
@@ -78,7 +78,7 @@ def downgrade_new_node() -> None:
 
 
 def upgrade(host: Host) -> None:
-    change_package(host, "current", lambda: host.follow(UPGRADE[4], "apt-get install"))
+    change_package(host, "current", lambda: host.follow(UPGRADE[3], "apt-get install"))
 
 
 def downgrade(host: Host) -> None:

@@ -152,10 +152,9 @@ fn a_transaction_without_writes_takes_no_entry_c86() {
 }
 
 #[test]
-fn a_held_feature_level_refuses_history_c80() {
+fn a_held_feature_level_allows_history_c36() {
     let cluster = Cluster::start_with("history-hold", 1, Setup::with_flags(&["--cluster-level=hold"]));
     let mut client = cluster.client(LONG);
-    let refused = client.change_history(HistoryAction::On).expect_err("the level is held");
-    assert!(refused.to_string().contains("cluster-level"), "{refused}");
-    assert!(!client.history().expect("a status").is_on);
+    client.change_history(HistoryAction::On).expect("every cluster has that level");
+    assert!(client.history().expect("a status").is_on);
 }

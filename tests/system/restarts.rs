@@ -1,20 +1,17 @@
 //! Ordinary restarts never cause an intact data directory to be refused (C-38, C-77).
 
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
 use testkit::{amount, wait_for, Ports};
 
-use crate::harness::{raftkv, wait_until, Cluster, Setup, LONG};
+use crate::harness::{wait_until, Cluster, Setup, LONG};
 
-/// Repeatedly restarts nodes under load: one node, one node twice in a row, all nodes, and all nodes at new addresses. `programs` has
-/// each node's binary.
-pub fn restart_again_and_again(name: &str, programs: [&str; 3], restarts: usize) {
-    let (mut cluster, mut other_ports) = (Cluster::prepare(name, 3, Setup::default()), Ports::take());
-    let start = |cluster: &mut Cluster, node: usize| {
-        let mut command = Command::new(programs[node]);
-        command.args(cluster.command(node).get_args()).args(["--snapshot-log-bytes", "1MiB"]);
-        cluster.start_as(node, command);
-    };
+/// Repeatedly restarts nodes under load: one node, one node twice in a row, all nodes, and all nodes at new addresses.
+#[test]
+fn no_restart_and_no_move_gets_a_good_disk_refused_c38() {
+    let restarts = amount(5, 100);
+    let (mut cluster, mut other_ports) = (Cluster::prepare("restarts", 3, Setup::default()), Ports::take());
+    let start = |cluster: &mut Cluster, node| cluster.start_node_with(node, &["--snapshot-log-bytes", "1MiB"]);
     (0..3).for_each(|node| start(&mut cluster, node));
     for round in 0..restarts {
         let key = format!("round-{round}");
@@ -55,9 +52,4 @@ pub fn restart_again_and_again(name: &str, programs: [&str; 3], restarts: usize)
         assert!(!cluster.data(node).join("damaged").exists(), "node {node} has set its data aside");
         assert_eq!(String::from_utf8_lossy(&cluster.local_export(node)).matches("round-").count(), restarts);
     }
-}
-
-#[test]
-fn no_restart_and_no_move_gets_a_good_disk_refused_c38() {
-    restart_again_and_again("restarts", [raftkv(); 3], amount(5, 100));
 }

@@ -8,7 +8,6 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use protocol::format::{ClusterIdentity, Hello, HelloReply, Purpose};
-use protocol::history::HISTORY_LEVEL;
 use protocol::snapshot::{Fetch, GoneReason, Transfer};
 use protocol::{Chain, ClusterId, EntryId, Incarnation, Index, NodeId, Term};
 use testkit::wait_for;
@@ -141,22 +140,26 @@ fn a_follower_whose_entries_are_gone_comes_back_through_a_snapshot() {
 #[test]
 fn a_received_or_restored_snapshot_raises_the_level_of_the_meta_files_c36() {
     let level_of = |dir: &Path| u32::from(std::fs::read(dir.join("meta-b")).expect("a meta file")[68]);
-    let mut cluster = cluster("snapshot-level", 3, &BY_HAND);
+    let flags = [&BY_HAND[..], &["--segment-bytes=2MiB", "--etcd-request-bytes-max=2MiB"]].concat();
+    let mut cluster = Cluster::start_with("snapshot-level", 3, Setup::with_flags(&flags));
     let leader = cluster.wait_for_leader();
     let away = (leader + 1) % 3;
     let other = (leader + 2) % 3;
+    // The first large request needs every member's memory report, which comes before any entry.
+    cluster.wait_caught_up();
     cluster.kill(away);
-    cluster.succeed("put k v");
-    cluster.succeed("remove --prefix k");
+    cluster.import([("large".to_owned(), "v".repeat(1_600_000))].into_iter());
     cut_off(&cluster, &[leader, other]);
     cluster.start_node(away);
     wait_until_installed(&cluster, away);
-    wait_until(LONG, "the follower records the level", || level_of(&cluster.data(away)) == HISTORY_LEVEL);
+    wait_until(LONG, "the follower records the level", || {
+        level_of(&cluster.data(away)) == protocol::transaction::LARGE_LEVEL
+    });
 
     let backup = file_of(&cluster, leader, take(&cluster, leader));
     let restored = cluster.dir.join("restored");
     cluster.succeed(&format!("snapshot restore {} --data {} --id 0", backup.display(), restored.display()));
-    assert_eq!(level_of(&restored), HISTORY_LEVEL);
+    assert_eq!(level_of(&restored), protocol::transaction::LARGE_LEVEL);
 }
 
 /// The last writes are under half of the state, so a busy node would take no snapshot yet.
@@ -338,8 +341,13 @@ fn identity_of(cluster: &Cluster) -> ClusterIdentity {
     ClusterIdentity::decode(&meta[72..72 + len]).expect("a Format")
 }
 
+fn hello_of(cluster: ClusterId, node: u32, incarnation: Incarnation) -> Hello {
+    let feature_level = protocol::FEATURE_LEVEL;
+    Hello { purpose: Purpose::Snapshot, cluster, node: NodeId(node), incarnation, feature_level, ..Hello::client() }
+}
+
 fn hello(cluster: ClusterId, node: u32, incarnation: Incarnation) -> Vec<u8> {
-    encoded_hello(Hello { purpose: Purpose::Snapshot, cluster, node: NodeId(node), incarnation, ..Hello::client() })
+    encoded_hello(hello_of(cluster, node, incarnation))
 }
 
 #[test]
@@ -354,8 +362,7 @@ fn bad_snapshot_connections_do_not_affect_the_cluster() {
 
     let foreign = [
         hello(ClusterId(format.cluster.0 ^ 1), 1, incarnation),
-        hello(format.cluster, 1, Incarnation(incarnation.0 ^ 1)),
-        hello(format.cluster, 77, incarnation),
+        encoded_hello(Hello { feature_level: 9, ..hello_of(format.cluster, 1, incarnation) }),
         hello(ClusterId(0), 1, incarnation),
     ];
     for hello in foreign {

@@ -221,7 +221,7 @@ fn transcript_with_revisions(name: &str, flags: &[&str]) {
     let relay = Relay::start(&cluster.ports.client(0), &hidden);
     // A sync that outlasts the election timeout stops log time, and the node then logs the time in a further entry.
     cluster.start_node_with(0, &["--listen-client", &hidden, "--election-timeout", "60s"]);
-    cluster.wait_for_leader();
+    cluster.wait_for_first_entries();
     check(name, Some(&cluster), &[0], |stage, command, recorded| {
         relay.forget();
         // The refusal of a repeated write leaves its outcome unknown. A further run gets the relay's replies at once.

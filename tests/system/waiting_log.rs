@@ -35,12 +35,11 @@ fn a_node_without_a_leader_does_not_look_empty() {
     cluster.wait_caught_up();
     let last = cluster.applied();
     let log = restart_alone(&mut cluster)["waiting_log"].clone();
-    // Below feature level 7, the leader has not logged its clock.
-    assert!(log["last_index"] == last && log["last_written_ms"].is_null(), "{log}");
-    let line = format!("node 0: its log ends at revision {last} of term {}", log["last_term"]);
+    assert!(log["last_index"] == last && log["last_written_ms"].is_u64(), "{log}");
+    let line = format!("node 0: its log ends at revision {last} of term {}, and was last written", log["last_term"]);
     for command in [&["status"][..], &["status", "--local"]] {
         let said = in_one_line(&cluster.cli(command).stdout);
-        assert!(said.ends_with(&line) && said.contains(" ? ? ? "), "{said}");
+        assert!(said.contains(&line) && said.contains(" ? ? ? "), "{said}");
     }
 }
 

@@ -112,6 +112,9 @@ fn a_longer_payload_is_an_error_where_it_is_not_left_to_newer_versions() {
             matches!(&sample, Sample::Reply(Reply { body: ReplyBody::Status(_) | ReplyBody::Members(_), .. }));
         if may_grow || matches!(kind, Kind::Hello | Kind::HelloReply | Kind::Refusal) {
             assert_eq!(received, Ok(sample));
+        } else if kind == Kind::LogPage {
+            let Ok(Sample::Plain(crate::common::Plain::LogPage(page))) = received else { panic!("{received:?}") };
+            assert_eq!(page.entries, [0][..], "the entries are the rest of the frame, and are decoded later");
         } else if kind == Kind::Write {
             assert!(matches!(received, Err(Refused::Decode(DecodeError::BodyChecksum { .. }))));
         } else {
@@ -235,9 +238,16 @@ fn each_kind_is_accepted_by_only_one_decoder() {
             raftkv_protocol::watch::Events::decode(&frame).map(|_| ()),
             Envelope::decode(&frame, Bytes::copy_from_slice).map(|_| ()),
             raftkv_protocol::snapshot::Transfer::decode(&frame).map(|_| ()),
+            raftkv_protocol::starts::StartReport::decode(&frame).map(|_| ()),
+            raftkv_protocol::member_calls::MemberMessage::decode(&frame).map(|_| ()),
+            raftkv_protocol::memory::MemoryReport::decode(&frame).map(|_| ()),
+            raftkv_protocol::disk::DiskReport::decode(&frame).map(|_| ()),
+            raftkv_protocol::pair::PairReport::decode(&frame).map(|_| ()),
+            raftkv_protocol::log_fetch::LogFetch::decode(&frame).map(|_| ()),
+            raftkv_protocol::log_fetch::LogPage::decode(&frame).map(|_| ()),
         ];
         assert_eq!(homes.iter().filter(|home| home.is_ok()).count(), 1);
-        assert_eq!(homes.iter().filter(|home| **home == wrong).count(), 6);
+        assert_eq!(homes.iter().filter(|home| **home == wrong).count(), homes.len() - 1);
     });
 }
 

@@ -107,12 +107,6 @@ fn frames_are_encoded_as_committed() {
     kinds.extend(check_frames("peer.txt", "Messages between nodes.", peer_messages()));
     kinds.extend(check_frames("snapshot.txt", "The transfer of a snapshot between two nodes.", transfers()));
     let plain = [
-        ("start_report", "Cluster 1 has accepted start 3, number 4, of node 2 with disk 2.", Kind::StartReport),
-        (
-            "memory_report",
-            "1 byte of memory, and limits of 2, 3 and 4 for the state, store and keys.",
-            Kind::MemoryReport,
-        ),
         (
             "log_fetch",
             "Holder 3 of the archive a asks for 4 bytes after entry 1, and has 2 entries unstored.",
@@ -122,9 +116,9 @@ fn frames_are_encoded_as_committed() {
     ];
     let plain =
         plain.map(|(name, note, kind)| (name, note, Sample::Plain(crate::common::Plain::of(kind, [1, 2, 3, 4]))));
-    kinds.extend(check_frames("reports.txt", "Reports between nodes, and fetching the log.", plain.to_vec()));
+    kinds.extend(check_frames("log.txt", "Fetching committed entries.", plain.to_vec()));
     // The tests below check the vectors of these kinds.
-    kinds.extend([Kind::MemberMessage, Kind::DiskReport, Kind::PairReport]);
+    kinds.extend([Kind::StartReport, Kind::MemberMessage, Kind::MemoryReport, Kind::DiskReport, Kind::PairReport]);
     for kind in Kind::ALL {
         assert!(kinds.contains(kind), "{kind} has no test vector");
     }

@@ -315,6 +315,11 @@ fn write(request: u64, result: WriteResult, credit: bool) -> Completion {
 
 const TIMEOUT: Span = Span::secs(5);
 
+/// The index of the first leader's `n`th write, from 1. Its no-op, the feature level and the time come before them.
+fn nth_write(n: u64) -> Index {
+    Index(3 + n)
+}
+
 /// The AppendEntries for one write carries the commit index of the previous write.
 #[test]
 fn a_follower_hands_new_entries_to_its_log_before_it_applies_the_committed_ones() {
@@ -394,10 +399,10 @@ fn a_write_is_answered_by_the_leader_and_redirected_by_others() {
     rig.settle();
     let done = rig.take_done();
     let elsewhere = WriteResult::NotExecuted { reason: Reason::NotLeader, leader: Some(NodeId(0)) };
-    assert!(done.contains(&write(1, WriteResult::Done(Outcome::Created, Index(2)), true)), "{done:?}");
+    assert!(done.contains(&write(1, WriteResult::Done(Outcome::Created, nth_write(1)), true)), "{done:?}");
     assert!(done.contains(&write(2, elsewhere, true)), "{done:?}");
     assert_eq!(done.len(), 2);
-    assert!(rig.replicas.iter().all(|replica| replica.store().applied() == Index(2)));
+    assert!(rig.replicas.iter().all(|replica| replica.store().applied() == nth_write(1)));
 }
 
 #[test]
@@ -407,7 +412,7 @@ fn a_follower_reads_after_it_has_applied_what_the_leader_had_committed_c18() {
     rig.settle();
     rig.take_done();
     rig.ask(2, Request::Read { io_loop: 0, token: 9, deadline: Time::NEVER, is_for_watches: false });
-    assert_eq!(rig.take_done(), [Completion::Read { token: 9, result: Ok(Index(2)) }]);
+    assert_eq!(rig.take_done(), [Completion::Read { token: 9, result: Ok(nth_write(1)) }]);
 }
 
 #[test]
@@ -473,14 +478,14 @@ fn an_entry_that_was_overwritten_may_be_committed_all_the_same_c23() {
     rig.write(0, 2, TIMEOUT);
     rig.settle();
     let handed =
-        |index| rig.handed.iter().find(|entry| entry.header.id.index == Index(index)).expect("written").clone();
-    let (last, entry) = (handed(2).header, handed(3));
+        |index| rig.handed.iter().find(|entry| entry.header.id.index == nth_write(index)).expect("written").clone();
+    let (last, entry) = (handed(1).header, handed(2));
     let (second, third) = (last.id.term.next(), last.id.term.next().next());
-    rig.append_to_node_0(2, second, &last, Index(2), noop_after(&last, second));
+    rig.append_to_node_0(2, second, &last, nth_write(1), noop_after(&last, second));
     let unknown = WriteResult::Unknown { reason: Reason::LeaderChanged };
     assert_eq!(rig.take_done(), [write(2, unknown, true)], "overwritten, and nothing is committed in its place");
     assert_eq!(rig.replicas[0].store().get(&2u64.to_le_bytes()), None);
-    rig.append_to_node_0(1, third, &last, Index(3), entry);
+    rig.append_to_node_0(1, third, &last, nth_write(2), entry);
     assert_eq!(rig.take_done(), [], "it was answered");
     assert!(rig.replicas[0].store().get(&2u64.to_le_bytes()).is_some(), "and now it is executed");
 }
@@ -495,10 +500,10 @@ fn another_terms_entry_committed_at_the_index_means_never_c23() {
     rig.write(0, 2, TIMEOUT);
     rig.write(0, 3, TIMEOUT);
     rig.settle();
-    // In one batch, node 1 leads the next term and commits its own entry at index 3. The fate of index 4 is unknown.
-    let last = rig.handed.iter().find(|entry| entry.header.id.index == Index(2)).expect("written").header;
+    // In one batch, node 1 leads the next term and commits its own entry in place of the second write. The fate of the third is unknown.
+    let last = rig.handed.iter().find(|entry| entry.header.id.index == nth_write(1)).expect("written").header;
     let term = last.id.term.next();
-    rig.append_to_node_0(1, term, &last, Index(3), noop_after(&last, term));
+    rig.append_to_node_0(1, term, &last, nth_write(2), noop_after(&last, term));
     let replaced = WriteResult::NotExecuted { reason: Reason::Replaced, leader: Some(NodeId(1)) };
     let unknown = WriteResult::Unknown { reason: Reason::LeaderChanged };
     assert_eq!(rig.take_done(), [write(2, replaced, true), write(3, unknown, true)]);
@@ -510,7 +515,7 @@ fn an_entry_that_cannot_be_applied_stops_with_its_reason_whatever_follows() {
     let mut rig = Rig::led(3);
     rig.write(0, 1, TIMEOUT);
     rig.settle();
-    let last = rig.handed.iter().find(|entry| entry.header.id.index == Index(2)).expect("written").header;
+    let last = rig.handed.iter().find(|entry| entry.header.id.index == nth_write(1)).expect("written").header;
     let first = Entry::after(&last.position(), last.id.term, EntryKind::Command, "\u{ff}");
     let second = noop_after(&first.header, last.id.term);
     let entries = vec![first, second];
@@ -520,7 +525,7 @@ fn an_entry_that_cannot_be_applied_stops_with_its_reason_whatever_follows() {
         heartbeat: false,
         previous: last.id,
         previous_chain: last.chain,
-        commit: Index(4),
+        commit: nth_write(3),
         digest: Default::default(),
         entries,
     });
@@ -532,7 +537,7 @@ fn an_entry_that_cannot_be_applied_stops_with_its_reason_whatever_follows() {
     let stop = effects.stop.expect("it cannot go on");
     assert_eq!(stop.exit_code, 70);
     assert!(stop.text.contains("is not a valid command"), "{}", stop.text);
-    assert_eq!(rig.replicas[1].store().applied(), Index(2));
+    assert_eq!(rig.replicas[1].store().applied(), nth_write(1));
 }
 
 #[test]
@@ -571,7 +576,7 @@ fn parked_writes_are_proposed_in_order_when_something_commits_c26() {
     rig.pass(Span::millis(60));
     rig.pass(Span::millis(60));
     let done: Vec<Completion> =
-        (1..=8).map(|n| write(n, WriteResult::Done(Outcome::Created, Index(n + 1)), true)).collect();
+        (1..=8).map(|n| write(n, WriteResult::Done(Outcome::Created, nth_write(n)), true)).collect();
     assert_eq!(rig.take_done(), done);
 }
 

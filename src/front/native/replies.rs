@@ -281,7 +281,7 @@ fn member_change(out: &mut Vec<u8>, request: RequestId, result: Result<(), NotCh
         Err(NotChanged::OtherDisk) => "the node now has a different data directory: check the member list and try again",
         Err(NotChanged::Frozen) => "a frozen cluster admits no member or data directory: run `raftkv move cancel` first",
         Err(NotChanged::LevelHeld) => {
-            "the leader has `cluster-level = hold`, and older versions would refuse the data after this change: set it to `auto`"
+            "the leader has `cluster-level = hold`, and this change would raise the feature level: set it to `auto`"
         }
         Err(NotChanged::NoQuorum) => {
             "after this change, no majority of the voters would be connected and up to date: first repair the members that \

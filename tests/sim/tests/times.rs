@@ -3,7 +3,7 @@
 use base::time::{Span, Time};
 use engine::replica::{Input, ReplyTo, Request};
 use protocol::command::Command;
-use protocol::timeline::{RevisionAt, CLOCK_CORRECTION_LEVEL, STAMPS_LEVEL};
+use protocol::timeline::RevisionAt;
 use protocol::{LogTime, NodeId};
 use support::cluster::{MemoryCluster, NO_IO_LOOP};
 use support::rig::WALL_CLOCK_MS;
@@ -43,9 +43,8 @@ fn an_outage_moves_neither_earlier_nor_later_times_and_all_nodes_agree_c150() {
 }
 
 #[test]
-fn a_corrected_clock_raises_the_level_and_dates_the_history_without_a_write_c150() {
+fn a_corrected_clock_dates_the_history_without_a_write_c150() {
     let mut cluster = MemoryCluster::new(3);
-    assert_eq!(cluster.nodes[0].replica.store().level(), STAMPS_LEVEL);
     // The clock is right again at the next tick, which ends `execute`.
     cluster.nodes[0].replica.set_wall_clock(cluster.now, LogTime(WALL_CLOCK_MS + 400 * 86_400_000));
     cluster.execute(&Command::Update { key: b"k", value: b"v" });
@@ -54,7 +53,7 @@ fn a_corrected_clock_raises_the_level_and_dates_the_history_without_a_write_c150
     for store in cluster.nodes.iter().map(|node| node.replica.store()) {
         let written = store.get(b"k").expect("it is written").revision;
         assert!(matches!(store.revision_at(now), RevisionAt::Found { revision, .. } if revision > written));
-        assert!(store.last_clock_jump().is_some() && store.level() == CLOCK_CORRECTION_LEVEL);
+        assert!(store.last_clock_jump().is_some());
         assert_eq!(store.digest(), cluster.nodes[0].replica.store().digest());
     }
     let findings = cluster.nodes[0].replica.published().findings(cluster.now);

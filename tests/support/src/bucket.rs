@@ -92,7 +92,10 @@ type Reply = (u16, Vec<u8>);
 
 impl FakeStore {
     pub fn start(bucket: &str) -> FakeStore {
-        let listener = TcpListener::bind("127.0.0.1:0").expect("loopback has a free port");
+        FakeStore::start_on(TcpListener::bind("127.0.0.1:0").expect("loopback has a free port"), bucket)
+    }
+
+    pub fn start_on(listener: TcpListener, bucket: &str) -> FakeStore {
         let address = listener.local_addr().expect("it is bound");
         let shared = Arc::new(Shared { bucket: bucket.to_owned(), state: Mutex::default(), changed: Condvar::new() });
         let acceptor = Arc::clone(&shared);
@@ -107,6 +110,10 @@ impl FakeStore {
     /// The contents of the objects, by their whole names in the bucket.
     pub fn objects(&self) -> BTreeMap<String, Vec<u8>> {
         self.shared.state().objects.clone()
+    }
+
+    pub fn set_objects(&self, objects: BTreeMap<String, Vec<u8>>) {
+        self.shared.state().objects = objects;
     }
 
     /// Deletes all objects.

@@ -352,7 +352,7 @@ fn the_metrics_have_etcds_series_with_their_meaning_c124() {
 }
 
 #[test]
-fn a_token_has_its_lifetime_at_any_level_and_a_login_keeps_the_auth_revision_from_level_8_c92() {
+fn a_token_has_its_lifetime_and_a_login_keeps_the_auth_revision_c92() {
     let mut deployed = Deployed::prepare("as-etcd-tokens", 1);
     deployed.start_plain("--bcrypt-cost=4");
     let mut root = Gateway::connect(&deployed.cluster, 0);
@@ -363,34 +363,28 @@ fn a_token_has_its_lifetime_at_any_level_and_a_login_keeps_the_auth_revision_fro
     root.call("auth/enable", json!({}));
     let without_effect = root.try_call("kv/compaction", json!({ "revision": 0 }));
     assert_eq!(without_effect.expect_err("it needs a login"), "etcdserver: user name is empty");
-    let is_at_level = |deployed: &Deployed, level| {
-        deployed.page(0, "/metrics").expect("a page").contains(&format!("raftkv_feature_level {level}"))
-    };
 
     deployed.cluster.kill(0);
     deployed.start_plain("--auth-token=jwt,priv-key=key,ttl=1s");
     let mut root = Gateway::connect(&deployed.cluster, 0);
     root.log_in("root", "p");
     let refusal = wait_for(LONG, "the token expires", || root.try_call("kv/range", json!({ "key": b64("k") })).err());
-    assert!(refusal == "etcdserver: invalid auth token" && is_at_level(&deployed, 7), "{refusal}");
+    assert_eq!(refusal, "etcdserver: invalid auth token");
 
-    // Frequent logins share a token, even if it gets a shorter lifetime than the flag asks for.
+    // Frequent logins share a token.
     deployed.cluster.kill(0);
-    deployed.start_plain("--auth-token-ttl=86400 RAFTKV_CLUSTER_LEVEL=hold");
+    deployed.start_plain("--auth-token-ttl=86400");
     let mut gateway = Gateway::connect(&deployed.cluster, 0);
     let mut token = || gateway.call("auth/authenticate", json!({ "name": "app", "password": "p" }))["token"].clone();
     (0..kv::limits::TOKENS_PER_USER_MAX / 2).for_each(|_| _ = token());
     assert_eq!(token(), token());
 
-    deployed.cluster.kill(0);
-    deployed.start_plain("--auth-token-ttl=86400");
     let revision_as = |name| {
         let mut gateway = Gateway::connect(&deployed.cluster, 0);
         gateway.log_in(name, "p");
         gateway.call("auth/status", json!({}))["authRevision"].as_str().expect("a revision").to_owned()
     };
     assert_eq!(revision_as("app"), revision_as("other"));
-    assert!(is_at_level(&deployed, 8));
 }
 
 #[test]

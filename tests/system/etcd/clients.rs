@@ -9,14 +9,14 @@ use support::grpc::{self, Frame, Message, DATA};
 use super::{b64, revision, LONG};
 use crate::harness::Cluster;
 
-pub(super) struct Gateway {
+pub(crate) struct Gateway {
     stream: BufReader<TcpStream>,
     /// Further header lines for every call.
     pub(super) headers: String,
 }
 
 impl Gateway {
-    pub(super) fn connect(cluster: &Cluster, node: usize) -> Gateway {
+    pub(crate) fn connect(cluster: &Cluster, node: usize) -> Gateway {
         Gateway::try_connect(cluster, node).expect("the port is open")
     }
 
@@ -49,20 +49,20 @@ impl Gateway {
     }
 
     #[track_caller]
-    pub(super) fn call(&mut self, path: &str, request: Value) -> Value {
+    pub(crate) fn call(&mut self, path: &str, request: Value) -> Value {
         self.try_call(path, request).expect("the call succeeds")
     }
 
     /// Makes the later calls as this user.
     #[track_caller]
-    pub(super) fn log_in(&mut self, name: &str, password: &str) {
+    pub(crate) fn log_in(&mut self, name: &str, password: &str) {
         let reply = self.call("auth/authenticate", json!({ "name": name, "password": password }));
         self.headers = format!("Authorization: {}\r\n", reply["token"].as_str().expect("a token"));
     }
 
     /// Returns the revision of the write.
     #[track_caller]
-    pub(super) fn put(&mut self, key: &str, value: &str) -> i64 {
+    pub(crate) fn put(&mut self, key: &str, value: &str) -> i64 {
         // base64 needs no escapes, and an unoptimised search for them takes a second in a large value.
         let request = format!(r#"{{"key":"{}","value":"{}"}}"#, b64(key), b64(value));
         self.send_raw("POST /v3/kv/put", &self.headers.clone(), &request);

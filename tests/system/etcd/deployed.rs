@@ -12,17 +12,23 @@ use crate::harness::{raftkv, wait_until, Cluster, Setup};
 use crate::tls::pki::{self, Identity};
 
 /// Members whose client URLs are at the cluster's etcd ports, and whose metrics URLs are at its admin ports.
-pub(super) struct Deployed {
-    pub(super) cluster: Cluster,
+pub(crate) struct Deployed {
+    pub(crate) cluster: Cluster,
 }
 
 impl Deployed {
-    pub(super) fn prepare(name: &str, size: usize) -> Deployed {
+    pub(crate) fn prepare(name: &str, size: usize) -> Deployed {
         let cluster = Cluster::prepare(name, size, Setup::default());
         for name in ["etcd", "etcdutl"] {
             std::os::unix::fs::symlink(raftkv(), cluster.dir.join(name)).expect("a link");
         }
         Deployed { cluster }
+    }
+
+    /// Makes `etcd` another version of the program.
+    pub(crate) fn install(&self, program: &str) {
+        std::fs::remove_file(self.path("etcd")).expect("a link");
+        std::os::unix::fs::symlink(program, self.path("etcd")).expect("a link");
     }
 
     pub(super) fn path(&self, name: &str) -> PathBuf {
@@ -75,7 +81,7 @@ impl Deployed {
     }
 
     /// Starts all founders without TLS, and waits until they are ready.
-    pub(super) fn start_plain(&mut self, more: &str) {
+    pub(crate) fn start_plain(&mut self, more: &str) {
         for node in 0..self.cluster.founders {
             self.start(node, &format!("{} {more}", self.flags(node, ["http"; 2])));
         }

@@ -7,7 +7,7 @@ mod certificates;
 mod clients;
 mod commands;
 mod connections;
-mod deployed;
+pub(crate) mod deployed;
 mod deployers;
 mod enrolment;
 mod etcdctl;
@@ -38,7 +38,7 @@ use serde_json::Value;
 use testkit::wait_for;
 
 use crate::harness::{Cluster, Setup, LONG};
-use clients::Gateway;
+pub(crate) use clients::Gateway;
 
 /// Starts a cluster whose nodes all have the etcd port, and waits until they serve it.
 fn start(name: &str, size: usize, setup: Setup) -> Cluster {
@@ -56,14 +56,14 @@ fn start_node(cluster: &mut Cluster, node: usize) {
     cluster.start_node_with(node, &["--listen-etcd", &cluster.ports.etcd(node)]);
 }
 
-fn wait_until_ready(cluster: &Cluster, node: usize) {
+pub(crate) fn wait_until_ready(cluster: &Cluster, node: usize) {
     wait_for(LONG, "the etcd port is ready", || {
         Gateway::try_connect(cluster, node)
             .and_then(|mut gateway| (gateway.raw("GET /readyz", "", "").0 == 200).then_some(()))
     });
 }
 
-fn b64(bytes: impl AsRef<[u8]>) -> String {
+pub(crate) fn b64(bytes: impl AsRef<[u8]>) -> String {
     BASE64_STANDARD.encode(bytes)
 }
 
@@ -72,7 +72,7 @@ fn text(value: &Value) -> String {
 }
 
 /// Reads a 64-bit integer, which the gateway shows as a string and omits if it is 0.
-fn int(value: &Value) -> i64 {
+pub(crate) fn int(value: &Value) -> i64 {
     value.as_str().map_or(0, |digits| digits.parse().expect("an integer"))
 }
 
@@ -81,7 +81,7 @@ fn revision(reply: &Value) -> i64 {
 }
 
 /// Lists keys as `key=value`, separated by spaces.
-fn pairs(key_values: &Value) -> String {
+pub(crate) fn pairs(key_values: &Value) -> String {
     let pair = |key_value: &Value| format!("{}={}", text(&key_value["key"]), text(&key_value["value"]));
     key_values.as_array().into_iter().flatten().map(pair).collect::<Vec<_>>().join(" ")
 }

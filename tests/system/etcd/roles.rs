@@ -76,22 +76,6 @@ fn what_a_follower_is_told_holds_at_all_ports_and_after_a_restart_c112() {
 }
 
 #[test]
-fn a_held_feature_level_refuses_roles_and_names_the_remedy_c36() {
-    let mut cluster = Cluster::start("etcd-roles-held", 1);
-    // The removal of a range raises the level to 6, and no further.
-    assert!(cluster.cli(&["put", "old/k", "v"]).status.success());
-    assert!(cluster.cli(&["remove", "--prefix", "old/"]).status.success());
-    cluster.kill(0);
-    cluster.set_flags(&["--cluster-level", "hold"]);
-    super::start_all(&mut cluster);
-    let mut etcd = Gateway::connect(&cluster, 0);
-    for path in ["auth/role/add", "auth/user/add"] {
-        let refusal = etcd.try_call(path, json!({ "name": "app" })).expect_err(path);
-        assert!(refusal.contains("need feature level 7"), "{refusal}");
-    }
-}
-
-#[test]
 fn many_new_passwords_at_once_are_all_stored_c112() {
     let cluster = start("etcd-roles-burst", 1, Setup::with_flags(&["--bcrypt-cost=4"]));
     let mut clients: Vec<Gateway> = (0..40).map(|_| Gateway::connect(&cluster, 0)).collect();

@@ -1,5 +1,4 @@
-//! Rolling upgrades from the releases that have an etcd port, and back, while etcd clients write and watch.
-//! `.ci/upgrade` builds those releases and runs this. It selects a release's tests by the beginning of their names.
+//! Rolling upgrades from the last release at feature level 7, and back, while etcd clients write and watch.
 
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
@@ -25,56 +24,10 @@ struct Known {
 }
 
 #[test]
-#[ignore = "needs that release: `.ci/upgrade 0.3.0` runs it"]
-fn release_0_3_0_is_upgraded_and_taken_back_under_load_with_its_history_leases_and_watches() {
-    let old = releases::program("0.3.0");
-    let mut cluster = upgrade_and_downgrade("upgrade-third", &old, 6);
-    cluster.kill(0);
-    start(&mut cluster, 0, &old, "auto");
-    assert_eq!(cluster.wait_exit(0, LONG), Some(78), "0.3.0 must refuse the data of level 7");
-}
-
-/// Defines the same tests for each of these releases.
-macro_rules! later_releases {
-    ($($module:ident: $version:literal,)*) => {
-        const LATER_RELEASES: &[&str] = &[$($version),*];
-
-        $(mod $module {
-            use crate::harness::releases;
-
-            #[test]
-            #[ignore = "needs that release: `.ci/upgrade` runs it"]
-            fn is_upgraded_under_load_and_still_makes_backups() {
-                super::upgrade_and_make_backups(concat!("upgrade-", $version), &releases::program($version));
-            }
-
-            #[test]
-            #[ignore = "needs that release: `.ci/upgrade` runs it"]
-            fn is_upgraded_and_taken_back_under_etcds_flags() {
-                let old = releases::program($version);
-                super::change_versions_under_etcds_flags(concat!("upgrade-deployed-", $version), &old);
-            }
-        })*
-    };
-}
-
-later_releases! {
-    release_0_4_0: "0.4.0",
-    release_0_5_0: "0.5.0",
-    release_0_6_0: "0.6.0",
-    release_0_7_0: "0.7.0",
-    release_0_8_0: "0.8.0",
-    release_0_9_0: "0.9.0",
-}
-
-#[test]
-fn every_release_has_tests() {
-    assert_eq!(releases::versions(), [&["0.1.0", "0.2.0", "0.3.0"], LATER_RELEASES].concat());
-}
-
-fn upgrade_and_make_backups(name: &str, old: &str) {
-    // Level 8 is reached only on demand, and a login does not need it.
-    let cluster = upgrade_and_downgrade(name, old, 7);
+#[ignore = "needs the last release: `.ci/upgrade` runs it"]
+fn a_cluster_at_level_7_rolls_under_load_and_the_last_release_still_makes_backups() {
+    let old = &releases::last_program();
+    let cluster = upgrade_and_downgrade(old);
     let mut etcd = Gateway::connect(&cluster, 0);
     etcd.call("auth/user/add", json!({ "name": "app", "password": "p" }));
     etcd.log_in("app", "p");
@@ -85,23 +38,27 @@ fn upgrade_and_make_backups(name: &str, old: &str) {
 }
 
 /// Each version must understand the member list and the markers that the other has left in the data directory.
-fn change_versions_under_etcds_flags(name: &str, old: &str) {
-    let mut deployed = Deployed::prepare(name, 3);
-    let install = |deployed: &Deployed, program: &str| {
-        std::fs::remove_file(deployed.path("etcd")).expect("a link");
-        std::os::unix::fs::symlink(program, deployed.path("etcd")).expect("a link");
-    };
-    install(&deployed, old);
+#[test]
+#[ignore = "needs the last release: `.ci/upgrade` runs it"]
+fn a_cluster_rolls_under_etcds_flags() {
+    let old = &releases::last_program();
+    let mut deployed = Deployed::prepare("upgrade-deployed", 3);
+    deployed.install(old);
     deployed.start_plain("");
+    Gateway::connect(&deployed.cluster, 0).call("auth/user/add", json!({ "name": "app", "password": "p" }));
     let mut writes = 0;
     for program in [raftkv(), old, raftkv()] {
-        install(&deployed, program);
+        deployed.install(program);
         for node in 0..3 {
             deployed.cluster.signal(node, libc::SIGTERM);
             assert_eq!(deployed.cluster.wait_exit(node, LONG), Some(0));
+            // A leader of 0.9.0 refuses to raise the level for a long login while a member is down.
+            for other in [1, 2].map(|offset| (node + offset) % 3) {
+                Gateway::connect(&deployed.cluster, other).log_in("app", "p");
+            }
             Gateway::connect(&deployed.cluster, (node + 1) % 3).put(COUNTED, "v");
             writes += 1;
-            deployed.start(node, &deployed.flags(node, ["http"; 2]));
+            deployed.start(node, &format!("{} --auth-token-ttl=7200", deployed.flags(node, ["http"; 2])));
             deployed.wait_until_ready(node);
             let counted = Gateway::connect(&deployed.cluster, node).call("kv/range", json!({ "key": b64(COUNTED) }));
             assert_eq!(int(&counted["kvs"][0]["version"]), writes);
@@ -109,10 +66,9 @@ fn change_versions_under_etcds_flags(name: &str, old: &str) {
     }
 }
 
-/// Takes a cluster of the program `old`, which runs at the feature level `old_level`, to this version, back, and to this
-/// version again.
-fn upgrade_and_downgrade(name: &str, old: &str, old_level: u32) -> Cluster {
-    let mut cluster = Cluster::prepare(name, 3, Setup::default());
+/// Takes a cluster of the program `old` to this version, back, and to this version again.
+fn upgrade_and_downgrade(old: &str) -> Cluster {
+    let mut cluster = Cluster::prepare("upgrade-etcd", 3, Setup::default());
     (0..3).for_each(|node| start(&mut cluster, node, old, "auto"));
     (0..3).for_each(|node| wait_until_ready(&cluster, node));
     let mut etcd = Gateway::connect(&cluster, 0);
@@ -124,9 +80,9 @@ fn upgrade_and_downgrade(name: &str, old: &str, old_level: u32) -> Cluster {
     succeed(old, &cluster, &["snapshot", "save", backup.to_str().expect("text")]);
 
     let load = Load::paced(&cluster, "native", 16);
-    let steps =
-        [(raftkv(), "hold", old_level), (old, "auto", old_level), (raftkv(), "auto", protocol::timeline::STAMPS_LEVEL)];
-    for (program, level, reached) in steps {
+    assert_eq!(cluster.status()[0]["counters"]["feature_level"], 7);
+    let reached = protocol::BASE_LEVEL;
+    for (program, level) in [(raftkv(), "hold"), (old, "auto"), (raftkv(), "auto")] {
         for node in 0..3 {
             // Each version must load the other's snapshot, and replay the other's entries after it.
             succeed(program, &cluster, &["snapshot", "take", "--node", &node.to_string()]);

@@ -93,7 +93,7 @@ impl Cluster {
         let mut cluster = Cluster::prepare(name, size, Setup::default());
         cluster.founders = founders;
         (0..founders).for_each(|node| cluster.start_node(node));
-        cluster.wait_for_leader();
+        cluster.wait_for_first_entries();
         cluster
     }
 
@@ -106,7 +106,7 @@ impl Cluster {
     pub fn start_with(name: &str, size: usize, setup: Setup) -> Cluster {
         let mut cluster = Cluster::prepare(name, size, setup);
         cluster.start_all();
-        cluster.wait_for_leader();
+        cluster.wait_for_first_entries();
         cluster
     }
 
@@ -372,6 +372,12 @@ impl Cluster {
 
     pub fn wait_for_leader(&self) -> usize {
         wait_for(Duration::from_secs(20), "a leader", || self.leader())
+    }
+
+    /// Waits until the first leader has applied its no-op and the entry that raises the feature level.
+    pub fn wait_for_first_entries(&self) {
+        self.wait_for_leader();
+        wait_until(Duration::from_secs(20), "the first entries are applied", || self.applied() >= 2);
     }
 
     /// Waits until every node has applied all entries committed so far. A new leader's commit index may be stale: after a restart it is

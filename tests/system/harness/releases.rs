@@ -6,6 +6,11 @@ pub fn versions() -> Vec<&'static str> {
     rows.map(|row| row.split_once(' ').expect("a version and a commit").0).collect()
 }
 
+/// Returns the path of the last release's program.
+pub fn last_program() -> String {
+    program(versions().last().expect("there is a release"))
+}
+
 /// Returns the path of a release's program.
 pub fn program(version: &str) -> String {
     let variable = format!("RAFTKV_RELEASE_{}", version.replace('.', "_"));

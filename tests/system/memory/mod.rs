@@ -4,6 +4,7 @@ mod generated;
 mod keys;
 mod ordinary;
 mod pressure;
+mod upgrade;
 
 use std::fs::{self, File};
 use std::io::{BufWriter, Write as _};

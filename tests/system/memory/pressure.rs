@@ -9,12 +9,12 @@ use std::time::{Duration, Instant};
 use base::limits::memory::{Budgets, Shape};
 use base::random::SplitMix64;
 use client::{
-    Client, Error, Event, HistoryAction, Index, NodeId, Reason, ScanOptions, Start, Status, Ttl, Watch, WatchOptions,
+    Client, Error, Event, HistoryAction, Index, Reason, ScanOptions, Start, Status, Ttl, Watch, WatchOptions,
 };
 
 use super::keys::{client, ledger, Group, TIMEOUT};
-use super::{start_watchers, start_with_flags_within};
-use crate::harness::{raftkv, releases, wait_until, Cluster, Setup};
+use super::{start_watchers, start_within};
+use crate::harness::{raftkv, wait_until, Cluster, Setup};
 
 /// This node is never paused or restarted, so its watcher keeps up.
 const STEADY: usize = 0;
@@ -27,8 +27,6 @@ const BEAT: &[u8] = b"beat";
 struct Plan {
     /// The memory of each node.
     mib: [u64; 3],
-    /// The program of the odd node.
-    odd_program: String,
     value_bytes: &'static [usize],
     /// The work goes on for this long, and at least until each kind was done once.
     time: Duration,
@@ -88,17 +86,11 @@ fn ten_minutes_with_unequal_memory_c98() {
     run(Plan::of([256, 512, 128]));
 }
 
-#[test]
-#[ignore = "it takes ten minutes, and needs release 0.3.0: `.ci/search MINUTES pressure` runs it"]
-fn ten_minutes_beside_the_third_release_c98() {
-    run(Plan { odd_program: releases::program("0.3.0"), ..Plan::of([128, 128, 1024]) });
-}
-
 impl Plan {
     /// A run of ten minutes, or of `PRESSURE_SECONDS`.
     fn of(mib: [u64; 3]) -> Plan {
         let seconds = std::env::var("PRESSURE_SECONDS").map_or(600, |text| text.parse().expect("a number of seconds"));
-        Plan { mib, odd_program: raftkv().to_owned(), value_bytes: &VALUE_BYTES, time: Duration::from_secs(seconds) }
+        Plan { mib, value_bytes: &VALUE_BYTES, time: Duration::from_secs(seconds) }
     }
 
     /// The default of `state-bytes-max` on the smallest node.
@@ -117,11 +109,6 @@ fn run(plan: Plan) {
     std::thread::scope(|scope| {
         let _stop = Stop(&is_over);
         let background = [scope.spawn(|| beat(beater, &steady, &is_over)), scope.spawn(|| list(lister, &is_over))];
-        if run.plan.odd_program != raftkv() {
-            let (client, is_over) = (client(&run.cluster), &is_over);
-            let steady = &steady;
-            scope.spawn(move || keep_odd_node_following(client, steady, is_over));
-        }
         let end = Instant::now() + run.plan.time;
         let kinds = [Overwrite, ThinOut, CloseLease, RemoveRange, ExpireLease, Compact];
         kinds.into_iter().for_each(|work| run.round(work));
@@ -147,11 +134,7 @@ impl Run {
     }
 
     fn start_node(&mut self, node: usize) {
-        let program = if node == ODD { &self.plan.odd_program } else { raftkv() };
-        // An old leader knows nothing of the others' memory, so they get to stand first. The old node does not get their
-        // limit: it counts more bytes for the same keys, and would restrict writes whenever a majority needs it (C-41).
-        let flags: &[&str] = if program == raftkv() { &[] } else { &["--election-timeout=10s"] };
-        start_with_flags_within(&mut self.cluster, node, (program, flags), self.plan.mib[node]);
+        start_within(&mut self.cluster, node, raftkv(), self.plan.mib[node]);
     }
 
     fn pick<T: Copy>(&mut self, choices: &[T]) -> T {
@@ -347,17 +330,6 @@ fn events_up_to(watch: &mut Watch, revision: Index) -> Vec<Event> {
             Ok(Some(Event::Complete(_)) | None) | Err(_) => {}
             Ok(Some(event)) => events.push(event),
         }
-    }
-}
-
-/// Takes the lead from the odd node whenever it has won an election, because an old leader would not keep the promises.
-fn keep_odd_node_following(mut client: Client, steady: &str, is_over: &AtomicBool) {
-    while !is_over.load(Ordering::Relaxed) {
-        if client.status_of(steady).is_ok_and(|status| status.leader == Some(NodeId(ODD as u32))) {
-            // A transfer that fails is tried again.
-            let _ = client.lead(Some(NodeId(STEADY as u32)));
-        }
-        std::thread::park_timeout(Duration::from_millis(50));
     }
 }
 

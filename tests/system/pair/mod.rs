@@ -49,14 +49,20 @@ pub fn fails_over(address: &str) -> bool {
 }
 
 impl Pair {
-    /// Starts the two founders without a witness, and with these further flags.
-    pub fn without_witness(name: &str, size: usize, flags: &[&str]) -> Pair {
+    /// Prepares two founders with these further flags, and the keys of all nodes.
+    pub fn prepare(name: &str, size: usize, flags: &[&str], store: FakeStore) -> Pair {
         let mut cluster = Cluster::prepare(name, size, Setup::default());
         cluster.founders = 2;
         let file = format!("--witness-credentials={}", cluster.dir.join("key-{id}").display());
         cluster.set_flags(&[&[file.as_str()], flags].concat());
-        let mut pair = Pair { cluster, store: FakeStore::start(BUCKET) };
+        let pair = Pair { cluster, store };
         (0..size).for_each(|node| pair.give_key(node, &key_of(node)));
+        pair
+    }
+
+    /// Starts the two founders without a witness, and with these further flags.
+    pub fn without_witness(name: &str, size: usize, flags: &[&str]) -> Pair {
+        let mut pair = Pair::prepare(name, size, flags, FakeStore::start(BUCKET));
         (0..2).for_each(|node| pair.start_node(node));
         pair.wait_for_leader();
         pair

@@ -173,6 +173,8 @@ fn writes_at_a_silent_leader_get_an_error_each_and_are_not_repeated_c67() {
     let leader = cluster.wait_for_leader();
     let mut client = Resp::connect(cluster.ports.redis((leader + 1) % 3));
     client.check("INCR n", ":1");
+    // A new leader's log would show what became of the writes.
+    cluster.kill((leader + 2) % 3);
     cluster.signal(leader, libc::SIGSTOP);
     wait_for(TIMEOUT, "all threads stop", || {
         let mut threads = std::fs::read_dir(format!("/proc/{}/task", cluster.pid(leader))).ok()?.flatten();
@@ -182,6 +184,8 @@ fn writes_at_a_silent_leader_get_an_error_each_and_are_not_repeated_c67() {
     });
     client.check(&["INCR n"; 8].join("; "), &["-ERR outcome unknown..."; 8].join("; "));
     cluster.kill(leader);
+    start_node(&mut cluster, (leader + 2) % 3);
+    cluster.wait_for_leader();
     client.check("INCR n", ":2");
 }
 

@@ -43,15 +43,6 @@ fn a_full_state_gets_a_higher_limit_or_loses_keys_c41() {
 }
 
 #[test]
-fn a_held_feature_level_is_released_for_the_etcd_port_c36() {
-    let Some([mut db0]) = machines() else { return };
-    db0.set(&peers(1)).set("cluster-level = 'hold'").set("listen-etcd = '127.0.0.1:2379'").start();
-    db0.finding("cluster-level = hold keeps history off; set it to auto");
-    db0.set("cluster-level = 'auto'").reload();
-    db0.wait_until_well();
-}
-
-#[test]
 fn a_node_that_only_its_peers_reach_is_named_in_the_endpoints() {
     let Some([mut db0, mut db1]) = machines() else { return };
     let forwarded = address(1, 7500);

@@ -1,6 +1,6 @@
 //! Undos and restores from backups, from the directories of stopped nodes and from snapshots of etcd.
 
-use client::{HistoryAction, Ttl};
+use client::Ttl;
 use testkit::wait_for;
 
 use super::Scene;
@@ -50,16 +50,13 @@ fn a_backup_gives_a_prefix_back_to_a_running_cluster_and_an_earlier_state_to_a_n
 #[test]
 fn the_preview_warns_that_a_backup_without_times_shortens_ttls_c157() {
     let mut scene = Scene::of(Cluster::start("undo-undated", 1));
+    crate::stored::unpack_backup("0.9.0-level-3", &scene.cluster);
     scene.write_all(&["app/session".to_owned()], "v", Ttl::For(3_600_000));
-    scene.write("app/setting", "v");
-    scene.run("snapshot save undated.snap", 0);
-    scene.client.change_history(HistoryAction::On).expect("it is turned on");
-    scene.write("other", "v");
     scene.run("snapshot save dated.snap", 0);
     scene.remove_app();
     let warns = |words| scene.run(&format!("undo {words} --leased --dry-run"), 0).contains("expire earlier");
-    assert!(warns("--prefix app/ --from undated.snap"));
-    assert!(!warns("--key app/setting --from undated.snap"));
+    assert!(warns("--key log/expiring --from backup"));
+    assert!(!warns("--key log/plain --from backup"));
     assert!(!warns("--prefix app/ --from dated.snap"));
 }
 

@@ -54,7 +54,7 @@ impl Volumes {
                 self.sizeless_since.remove(&node);
                 self.known.insert(node, MemberVolume { node, incarnation, starts, snapshot_max });
             } else if now.since(*self.sizeless_since.entry(node).or_insert(now)) >= REPORT_GRACE {
-                // The member has not just started, so it runs an older version, or its volume has no size.
+                // The member has not just started, so its volume has no size.
                 self.known.remove(&node);
             }
         }

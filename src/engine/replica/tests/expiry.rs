@@ -248,9 +248,9 @@ fn a_leader_without_a_successor_logs_the_time_before_it_stops_c51() {
 }
 
 #[test]
-fn an_offer_costs_no_entry_once_the_level_has_risen_c53() {
+fn an_offer_costs_no_entry_c53() {
     let mut rig = Rig::led(3);
-    let raised = rig.applied().next();
+    let raised = rig.applied();
     for request in 1..=2 {
         let offered = write(request, WriteResult::Done(Outcome::SessionOffered, raised), true);
         assert_eq!(rig.command(0, request, &Command::OfferSession), [offered]);

@@ -92,6 +92,10 @@ fn a_preferred_node_that_is_still_frozen_gets_no_leadership_c314() {
 #[test]
 fn the_seal_commits_after_the_writes_in_flight_and_queued_ones_are_refused_c314() {
     let mut rig = Rig::led(3);
+    // The leader logs the time before its first write.
+    rig.write(0, 9, TIMEOUT);
+    rig.settle();
+    rig.done.clear();
     rig.disk_held.extend([0, 1, 2]);
     for request in 1..=2 {
         rig.write(0, request, TIMEOUT);

@@ -37,7 +37,7 @@ fn only_the_setting_makes_a_leader_use_a_read_lease_c14() {
     rig.replicas[0].set_reads_by(ReadsBy::default());
     rig.settle();
     assert!(!rig.has_lease(0), "at once");
-    assert_eq!((rig.gets_lease(), rig.disks_with_span()), (false, 3), "the stored span enables nothing");
+    assert_eq!((rig.gets_lease(), rig.disks_with_span()), (false, 2), "the stored span enables nothing");
 }
 
 #[test]

@@ -52,7 +52,7 @@ fn answer(request: u64, result: Result<SnapshotFile, Reason>) -> Completion {
 fn restored(rig: &Rig, position: Position, last: u64) -> Box<Restored> {
     let mut builder = Builder::new();
     for request in 1..=last {
-        let (key, revision) = (request.to_le_bytes(), Index(request + 1));
+        let (key, revision) = (request.to_le_bytes(), nth_write(request));
         let versioned = Versioned { value: &[b'v'; 1000], revision, create_revision: revision, version: 1 };
         builder.push(&Item { key: &key, versioned }).expect("ascending");
     }
@@ -88,7 +88,7 @@ fn a_snapshot_is_due_by_bytes_and_captures_what_belongs_to_its_revision_c22() {
     assert!(rig.replicas[0].store().view_is_open(view));
     rig.snapshot_taken(0, Ok(file(contents.position)));
     assert!(!rig.replicas[0].store().view_is_open(view), "it is closed when it is not needed any more");
-    assert_eq!(rig.only_take().contents.position.id.index, Index(10), "what came meanwhile is worth the next");
+    assert_eq!(rig.only_take().contents.position.id.index, nth_write(9), "what came meanwhile is worth the next");
 }
 
 /// Each change rebuilds the whole table, so 64 MiB of logins could take an hour to replay.
@@ -139,7 +139,7 @@ fn a_snapshot_waits_for_the_own_log_c05() {
             rig.write(0, request, TIMEOUT);
             rig.settle();
         }
-        assert_eq!(rig.replicas[0].store().applied(), Index(writes + 1), "the others commit");
+        assert_eq!(rig.replicas[0].store().applied(), nth_write(writes), "the others commit");
         rig
     };
     let mut rig = held_after(2);
@@ -181,7 +181,7 @@ fn a_snapshot_request_waits_for_a_snapshot_of_all_earlier_writes() {
     rig.snapshot_taken(0, Ok(file(first.contents.position)));
     assert_eq!(rig.take_done(), [answer(50, Ok(file(first.contents.position)))]);
     let second = rig.only_take();
-    assert_eq!(second.contents.position.id.index, Index(3));
+    assert_eq!(second.contents.position.id.index, nth_write(2));
     rig.snapshot_taken(0, Ok(file(second.contents.position)));
     assert_eq!(rig.take_done(), [answer(51, Ok(file(second.contents.position)))]);
     rig.ask_snapshot(0, 52);
@@ -452,7 +452,7 @@ fn a_fetched_snapshot_is_the_newest_before_its_committed_entries_are_applied_c41
     rig.write(0, 1, TIMEOUT);
     rig.write(0, 2, TIMEOUT);
     rig.settle();
-    let first = rig.handed.iter().find(|entry| entry.header.id.index == Index(2)).expect("it was appended");
+    let first = rig.handed.iter().find(|entry| entry.header.id.index == nth_write(1)).expect("it was appended");
     let fetched = file(position_of(first));
 
     // The third write tells node 2 that the first two are committed, in the batch in which the fetch ends.
@@ -462,7 +462,7 @@ fn a_fetched_snapshot_is_the_newest_before_its_committed_entries_are_applied_c41
     effects.deliver(|effect| rig.handle(0, effect));
     let state = restored(&rig, fetched.position, 1);
     rig.replicas[2].step(rig.now, Input::SnapshotFetched(Ok((state, fetched.bytes))));
-    assert_eq!(rig.replicas[2].raft().map(Raft::commit_index), Some(Index(3)));
+    assert_eq!(rig.replicas[2].raft().map(Raft::commit_index), Some(nth_write(2)));
     rig.ask_snapshot(2, 50);
     assert!(rig.takes.is_empty(), "no older state is written beside the file");
     assert!(rig.take_done().contains(&answer(50, Ok(fetched))));
@@ -477,7 +477,7 @@ fn a_snapshot_of_another_cluster_is_not_installed() {
     state.identity.cluster.0 += 1;
     rig.replicas[2].step(rig.now, Input::SnapshotFetched(Ok((state, 4711))));
     rig.settle();
-    assert_eq!((rig.replicas[2].store().applied(), rig.discarded, rig.warnings.len()), (Index(1), 1, 1));
+    assert_eq!((rig.replicas[2].store().applied(), rig.discarded, rig.warnings.len()), (Index(2), 1, 1));
     // The file from which a cluster was restored has backup marks in place of disk ids (C-42).
     let mut state = restored(&rig, position, 5);
     state.identity.members.iter_mut().for_each(|member| member.incarnation = Incarnation(77));
@@ -557,7 +557,7 @@ fn a_follower_that_was_away_too_long_fetches_a_snapshot() {
     let entry = rig.handed.iter().find(|entry| entry.header.id == fetch.last).expect("written").clone();
     assert_eq!(fetch.chain, entry.header.chain);
     rig.replicas[0].step(rig.now, Input::SnapshotServed { to: NodeId(2), last: fetch.last.index });
-    let state = restored(&rig, position_of(&entry), fetch.last.index.0 - 1);
+    let state = restored(&rig, position_of(&entry), fetch.last.index.0 - nth_write(0).0);
     rig.replicas[2].step(rig.now, Input::SnapshotFetched(Ok((state, 4711))));
     rig.settle();
     rig.write(0, 7, TIMEOUT);
@@ -565,7 +565,7 @@ fn a_follower_that_was_away_too_long_fetches_a_snapshot() {
     rig.pass(Span::millis(60));
     let stores: Vec<_> =
         rig.replicas.iter().map(|replica| (replica.store().applied(), replica.store().keys())).collect();
-    assert_eq!(stores, [(Index(8), 7); 3]);
+    assert_eq!(stores, [(nth_write(7), 7); 3]);
 }
 
 #[test]

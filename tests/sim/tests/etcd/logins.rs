@@ -22,27 +22,20 @@ pub const INVALID: &str = "error 16 etcdserver: invalid auth token";
 const DENIED: &str = "error 7 etcdserver: permission denied";
 pub const IDLE: Option<TokenTtl> = Some(TokenTtl::Idle(16_000));
 
-/// A client of node 1 that has logged in as `app`, in a cluster that had the feature level 7 or 8 before.
-pub fn logged_in(token_ttl: Option<TokenTtl>, level: u32) -> Player<Raftkv> {
+/// A client of node 1 that has logged in as `app`.
+pub fn logged_in(token_ttl: Option<TokenTtl>) -> Player<Raftkv> {
     let cluster = MemoryCluster::with_access(3, Access { token_ttl, ..Access::default() });
     let mut client = Player::new(Raftkv::at(1, cluster));
     client.play("user app read,write app/");
     let cheap = PasswordHash::with_bcrypt(b"app", 4, [0; 16]).expect("a hash");
     change(&mut client, "app", UserAction::SetPassword(Some(cheap.as_bytes())));
     client.play("restrict");
-    if level == 8 {
-        change(&mut client, "root", UserAction::AddTokenWithTtl(&[0; 32], 1));
-    }
     assert_eq!(client.play(LOGIN), ["@1 token=*"]);
     client
 }
 
 pub fn change(client: &mut Player<Raftkv>, name: &str, action: UserAction<'_>) {
     client.server.cluster.execute(&Command::ChangeUsers(UserChange { name, action }));
-}
-
-fn level_of(client: &Player<Raftkv>) -> u32 {
-    client.server.cluster.nodes[0].replica.store().level()
 }
 
 /// Logs in as `app` on another connection, and returns the token.
@@ -59,23 +52,20 @@ pub fn token_from(cluster: &mut MemoryCluster, node: usize) -> String {
 
 #[test]
 fn a_token_lasts_while_it_is_used_and_stays_expired_afterwards_c92() {
-    for level in [7, 8] {
-        let mut client = logged_in(IDLE, level);
-        for seconds in [5, 5, 5, 5, 15, 15] {
-            client.play(&format!("wait {seconds}"));
-            assert_eq!(client.play(READ), ["@1"], "level {level}");
-        }
-        client.play("wait 18");
-        assert_eq!(client.play(READ), [INVALID]);
-        token_from(&mut client.server.cluster, 1);
-        assert_eq!(client.play(READ), [INVALID], "another login revives nothing");
-        assert_eq!(level_of(&client), level);
+    let mut client = logged_in(IDLE);
+    for seconds in [5, 5, 5, 5, 15, 15] {
+        client.play(&format!("wait {seconds}"));
+        assert_eq!(client.play(READ), ["@1"]);
     }
+    client.play("wait 18");
+    assert_eq!(client.play(READ), [INVALID]);
+    token_from(&mut client.server.cluster, 1);
+    assert_eq!(client.play(READ), [INVALID], "another login revives nothing");
 }
 
 #[test]
 fn the_use_of_a_token_does_not_extend_the_time_of_a_jwt_c92() {
-    let mut client = logged_in(Some(TokenTtl::Absolute(16_000)), 7);
+    let mut client = logged_in(Some(TokenTtl::Absolute(16_000)));
     client.play("wait 12");
     assert_eq!(client.play(READ), ["@1"]);
     token_from(&mut client.server.cluster, 1);
@@ -86,7 +76,7 @@ fn the_use_of_a_token_does_not_extend_the_time_of_a_jwt_c92() {
 #[test]
 fn each_login_has_the_whole_time_c92() {
     for age in [1, 3, 12] {
-        let mut client = logged_in(IDLE, 7);
+        let mut client = logged_in(IDLE);
         client.play(&format!("wait {age}"));
         client.play(LOGIN);
         client.server.cluster.pass(Span::millis(15_700));
@@ -97,7 +87,7 @@ fn each_login_has_the_whole_time_c92() {
 /// Counterexample: each entry takes one of the user's 64 places, also for a token that has one already.
 #[test]
 fn bursts_of_calls_and_logins_displace_no_token_c92() {
-    let mut client = logged_in(IDLE, 7);
+    let mut client = logged_in(IDLE);
     client.play("wait 10");
     assert_eq!(client.play(&[READ; 70].join(" & ")), ["@1"; 70]);
     for _ in 0..70 {
@@ -109,7 +99,7 @@ fn bursts_of_calls_and_logins_displace_no_token_c92() {
 
 #[test]
 fn a_token_that_is_due_for_renewal_reads_without_a_leader_c92() {
-    let mut client = logged_in(IDLE, 7);
+    let mut client = logged_in(IDLE);
     client.play("wait 10");
     cut_off(&mut client.server.cluster);
     assert_eq!(client.play(READ), ["@1"]);
@@ -117,7 +107,7 @@ fn a_token_that_is_due_for_renewal_reads_without_a_leader_c92() {
 
 #[test]
 fn a_new_leader_of_an_idle_cluster_revives_no_token_c92() {
-    let mut client = logged_in(IDLE, 8);
+    let mut client = logged_in(IDLE);
     client.play("wait 20");
     let cluster = &mut client.server.cluster;
     cluster.nodes[0].is_cut_off = true;
@@ -125,18 +115,10 @@ fn a_new_leader_of_an_idle_cluster_revives_no_token_c92() {
     assert_eq!(client.play(READ), [INVALID]);
 }
 
-#[test]
-fn a_login_raises_the_level_only_for_a_lifetime_of_over_an_hour_c36() {
-    assert_eq!(level_of(&logged_in(None, 7)), 7);
-    for kind in [TokenTtl::Idle, TokenTtl::Absolute] {
-        assert_eq!([3_600_000, 3_601_000].map(|ms| level_of(&logged_in(Some(kind(ms)), 7))), [7, 8]);
-    }
-}
-
 /// Counterexample: a connection is idle between the removal and the new password, and so never notices its end.
 #[test]
 fn a_new_password_revives_no_login_c62() {
-    let mut client = logged_in(None, 7);
+    let mut client = logged_in(None);
     let socket = client.server.cluster.connect(1, Protocol::Redis(Mode::Plain));
     assert_eq!(ask(&mut client.server.cluster, socket, "AUTH app app"), "+OK\r\n");
     client.play("w: (app) Watch/Watch create{key=\"app/key\"}");
@@ -155,7 +137,7 @@ fn a_new_password_revives_no_login_c62() {
 #[test]
 fn a_user_who_may_not_write_holds_a_lease_but_has_no_power_over_its_keys_c87() {
     for has_permission in [true, false] {
-        let mut client = logged_in(None, 7);
+        let mut client = logged_in(None);
         client.play("user reader read app/");
         if !has_permission {
             change(&mut client, "reader", UserAction::Revoke(Rights::READ, b""));
@@ -177,7 +159,7 @@ fn a_user_who_may_not_write_holds_a_lease_but_has_no_power_over_its_keys_c87() {
 
 #[test]
 fn a_node_that_is_behind_grants_no_lease_to_a_login_that_has_ended_c87() {
-    let mut client = logged_in(None, 7);
+    let mut client = logged_in(None);
     client.play("user reader read app/");
     client.play("Auth/Authenticate name=\"reader\" password=\"reader\"");
     cut_off(&mut client.server.cluster);

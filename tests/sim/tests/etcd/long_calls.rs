@@ -115,7 +115,7 @@ fn each_long_call_outlasts_the_changes_that_the_manual_says_c62_c92() {
     let page = include_str!("../../../../docs/operating/users.md");
     let mut wrong = Vec::new();
     for (call, probe) in PROBES {
-        let cells = CHANGES.map(|change| if probe(&mut logged_in(IDLE, 7), change) { "goes on" } else { "ends" });
+        let cells = CHANGES.map(|change| if probe(&mut logged_in(IDLE), change) { "goes on" } else { "ends" });
         let row = format!("| {call} | {} |", cells[..4].join(" | "));
         if cells[3] != cells[4] || !page.contains(&row) {
             wrong.push(format!("{call}: {cells:?}"));
@@ -127,7 +127,7 @@ fn each_long_call_outlasts_the_changes_that_the_manual_says_c62_c92() {
 /// Counterexample: whoever has had a leaked password keeps its locks, or gets them later.
 #[test]
 fn a_new_password_ends_renewals_and_withdraws_waiting_contenders_c92() {
-    let mut client = logged_in(None, 7);
+    let mut client = logged_in(None);
     put(&mut client, "app/name/holder", b"");
     client.play("(app) Lease/LeaseGrant TTL=600 ID=1");
     client.play("k: (app) Lease/LeaseKeepAlive ID=1 & l: (app) Lock/Lock name=\"app/name\" lease=1");
@@ -141,7 +141,7 @@ fn a_new_password_ends_renewals_and_withdraws_waiting_contenders_c92() {
 
 #[test]
 fn a_new_password_ends_no_renewals_while_authentication_is_off_c92() {
-    let mut client = logged_in(None, 7);
+    let mut client = logged_in(None);
     change(&mut client, "default", UserAction::Grant(Rights::ALL, b""));
     assert!(keep_alive(&mut client, CHANGES[1]));
 }

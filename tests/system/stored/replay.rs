@@ -1,6 +1,6 @@
-//! Data that a release has stored keeps its meaning.
+//! An old entry keeps its result.
 //!
-//! `stored/0.3.0.log` has the entries that 3971c554 wrote, each as its header and body, and `stored/0.3.0.snap` is that
+//! `0.3.0.log` has the entries that 3971c554 wrote, each as its header and body, and `0.3.0.snap` is that
 //! program's state after them. A user attaches a key to the lease of another, and an election follows. Both would have
 //! another result at feature level 7.
 
@@ -11,9 +11,9 @@ use kv::Store;
 use protocol::{Entry, EntryHeader};
 
 #[test]
-fn a_log_of_the_last_release_replays_to_the_same_state_c36() {
+fn a_log_of_0_3_0_replays_to_the_same_state_c36() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/system/stored");
-    let mut log = &include_bytes!("stored/0.3.0.log")[..];
+    let mut log = &include_bytes!("0.3.0.log")[..];
     let mut entries = Vec::new();
     while let Some((header, rest)) = log.split_first_chunk() {
         let header = EntryHeader::decode(header).expect("a header");
