@@ -65,6 +65,8 @@ pub fn run(
             let mut of_data = tried_node::data_of_other_ids(&config, &typed);
             of_data.extend(tried_node::unheeded_settings(&config));
             of_data.extend(stored_keys::warning(&config));
+            // A node starts without a key, and reads the file again later.
+            of_data.extend(config.witness_access.check_file().err().map(|error| error.to_string()));
             let result = if of_data.is_empty() { "all is well" } else { "the settings are valid" };
             config.warnings.extend(of_data);
             Ok(if as_json {

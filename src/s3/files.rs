@@ -83,7 +83,7 @@ fn read(path: &str) -> Result<Sections, String> {
 }
 
 /// Parses a file as botocore does, in which a line that is indented further continues the setting before it. `[NAME]`
-/// and `[profile NAME]` are one section, and a key may follow a shell's `export`. An error quotes nothing.
+/// and `[profile NAME]` are one section, and a key may follow a shell's `export`. An error quotes no value.
 pub(crate) fn sections(bytes: &[u8]) -> Result<Sections, String> {
     let text = notation::decode(bytes).map_err(|(line, why)| format!("line {line}: {why}"))?;
     let mut ini = Ini::new_cs();
@@ -91,18 +91,32 @@ pub(crate) fn sections(bytes: &[u8]) -> Result<Sections, String> {
     ini.set_multiline(true);
     // A secret or a command may contain `#` and `;`.
     ini.set_inline_comment_symbols(Some(&[]));
-    let is_key = |key: &str| key.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
     let mut sections = Sections::new();
-    // The parser's maps have no order, and the same spelling of a name must win each time.
+    // The parser's maps have no order, and the same fault must be named each time.
     for (heading, parsed) in BTreeMap::from_iter(ini.read(text)?) {
+        // The parser reads a heading up to the last `]`, which may be in a comment.
+        let heading = heading.split_once(']').map_or(&*heading, |(heading, _)| heading);
         let name = heading.trim_start_matches("profile ").trim().trim_matches(['"', '\'']);
         let settings = sections.entry(name.to_owned()).or_default();
-        for (key, value) in BTreeMap::from_iter(parsed) {
-            match (&Vec::from_iter(key.split_whitespace())[..], value) {
-                ([key] | ["export", key], Some(value)) if is_key(key) => _ = settings.insert(key.to_lowercase(), value),
-                _ => {}
+        for (spelling, value) in BTreeMap::from_iter(parsed) {
+            let Some(value) = value else { continue };
+            let key = key_of(&spelling);
+            let begins_block = key.is_some() && value.starts_with('\n');
+            let is_setting = |line: &str| line.split_once('=').is_some_and(|(key, _)| key_of(key).is_some());
+            if !begins_block && value.lines().skip(1).any(is_setting) {
+                return Err("a setting is indented further than the line before it; indent all lines alike".to_owned());
+            }
+            let Some(key) = key else { continue };
+            if settings.insert(key.clone(), value.clone()).is_some_and(|other| other != value) {
+                return Err(format!("{key} has two values in different spellings; remove one"));
             }
         }
     }
     Ok(sections)
+}
+
+/// Returns the key that the text before a `=` names, if it names one.
+fn key_of(spelling: &str) -> Option<String> {
+    let ([key] | ["export", key]) = Vec::from_iter(spelling.split_whitespace())[..] else { return None };
+    key.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_').then(|| key.to_lowercase())
 }

@@ -230,3 +230,14 @@ fn a_mistyped_placeholder_for_the_id_gets_a_warning_and_keeps_its_path() {
     }
     assert!(!shown("config check --id 0 --data node-{id}", &[]).contains("--data names"));
 }
+
+#[test]
+fn the_check_reads_the_key_of_the_witness() {
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    let line = format!("config check --id 0 --data d --witness-credentials {}", file.path().display());
+    std::fs::write(&file, b"# caf\xe9\nAWS_ACCESS_KEY_ID=id\nAWS_SECRET_ACCESS_KEY=s\n").expect("it is written");
+    let said = shown(&line, &[]);
+    assert!(said.contains("witness-credentials") && said.contains("line 1") && !said.contains("all is well"), "{said}");
+    std::fs::write(&file, "AWS_ACCESS_KEY_ID=id\nAWS_SECRET_ACCESS_KEY=s\n").expect("it is written");
+    assert!(shown(&line, &[]).contains("all is well"));
+}

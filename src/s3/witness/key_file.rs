@@ -25,20 +25,20 @@ pub(super) fn read(path: &Path) -> Result<Credential, Error> {
         ..=BYTES_MAX => parse(&bytes),
         _ => Err("is too large".to_owned()),
     };
-    key.map_err(|why| {
-        let remedy = "write the lines AWS_ACCESS_KEY_ID=... and AWS_SECRET_ACCESS_KEY=... into it";
-        failed("invalid credentials file", &format!("{why}; {remedy}"))
-    })
+    key.map_err(|why| failed("invalid credentials file", &why))
 }
 
 pub(super) fn parse(bytes: &[u8]) -> Result<Credential, String> {
-    let sections = sections(bytes).map_err(|why| format!("has a fault in {why}"))?;
+    let sections = sections(bytes).map_err(|why| format!("has a fault: {why}"))?;
     let get = |name: &str| {
         let value = ["default", TOP].into_iter().find_map(|section| sections.get(section)?.get(name))?;
         Some(unquoted(value).to_owned()).filter(|value| !value.is_empty())
     };
-    let access_key_id = get("aws_access_key_id").ok_or("has no AWS_ACCESS_KEY_ID, at its top or under [default]")?;
-    let secret_access_key = get("aws_secret_access_key").ok_or("has no AWS_SECRET_ACCESS_KEY")?;
+    let lacks =
+        |what| format!("has no {what}; write the lines AWS_ACCESS_KEY_ID=... and AWS_SECRET_ACCESS_KEY=... into it");
+    let access_key_id =
+        get("aws_access_key_id").ok_or_else(|| lacks("AWS_ACCESS_KEY_ID, at its top or under [default]"))?;
+    let secret_access_key = get("aws_secret_access_key").ok_or_else(|| lacks("AWS_SECRET_ACCESS_KEY"))?;
     let session_token = get("aws_session_token");
     let fits_header = |value: &String| value.bytes().all(|byte| byte.is_ascii_graphic());
     if !session_token.iter().chain([&access_key_id]).all(fits_header) {
@@ -66,6 +66,7 @@ mod tests {
         for text in [
             "[default]\naws_access_key_id = id\naws_secret_access_key = s/+=#\n",
             "[other]\naws_access_key_id = a\n[default]\n aws_access_key_id=id\n aws_secret_access_key=s/+=#\n[b]\naws_session_token=t",
+            "[default] # see [1]\naws_access_key_id=id\naws_secret_access_key=s/+=#\ns3 =\n  a = b\nc = d\n  --e=f",
             "AWS_ACCESS_KEY_ID=old\nAWS_ACCESS_KEY_ID=id # ours\nAWS_SECRET_ACCESS_KEY=s/+=#\n# AWS_SESSION_TOKEN=t",
             "\u{feff}export AWS_ACCESS_KEY_ID=\"id\"\r\nexport\tAWS_SECRET_ACCESS_KEY='s/+=#' # ours\r\nAWS_SESSION_TOKEN=\r\n",
         ] {
@@ -87,6 +88,9 @@ mod tests {
             ("AWS_ACCESS_KEY_ID=id\nAWS_SECRET_ACCESS_KEY=s\n hunter2", "an indented line"),
             ("AWS_ACCESS_KEY_ID=id\nAWS_SECRET_ACCESS_KEY=hunter2\0", "line 2: the text has a NUL"),
             ("[hunter2", "line 1"),
+            ("export AWS_ACCESS_KEY_ID=hunter2\nAWS_ACCESS_KEY_ID=new", "aws_access_key_id has two values"),
+            ("AWS_ACCESS_KEY_ID=id\n  AWS_SECRET_ACCESS_KEY=hunter2", "a setting is indented"),
+            ("our key\n  AWS_ACCESS_KEY_ID=id\n  AWS_SECRET_ACCESS_KEY=hunter2", "a setting is indented"),
             (&"hunter2\n".repeat(10_000), "too large"),
         ] {
             std::fs::write(&file, text).expect("written");

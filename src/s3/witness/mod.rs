@@ -51,6 +51,13 @@ pub struct Access {
     pub role: InstanceRole,
 }
 
+impl Access {
+    /// Fails if there is a file that gives no key.
+    pub fn check_file(&self) -> Result<(), Error> {
+        self.credentials_file.iter().try_for_each(|path| key_file::read(path).map(drop))
+    }
+}
+
 /// The objects under a witness's prefix. Threads may share it, and no call waits for another one's request.
 pub struct Store {
     witness: Witness,
