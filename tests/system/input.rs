@@ -281,3 +281,15 @@ fn a_key_with_a_lease_is_imported_only_as_an_option_says() {
     // Rows do not say which keys have a lease, so none could be skipped.
     assert_refused(&piped(&cluster, &["import", "--scan-rows", "--leased", "skip"], b"lock\t2\n"), 2, "--leased");
 }
+
+#[test]
+fn a_closed_pipe_keeps_the_exit_code() {
+    let mut cluster = Cluster::start("input-closed-pipe", 3);
+    cluster.kill(2);
+    for command in ["status", "verify", "doctor", "clients"] {
+        let (reader, writer) = std::io::pipe().expect("a pipe");
+        drop(reader);
+        let ended = cluster.client_command(&[command]).stdout(writer).output().expect("it ends");
+        assert_eq!(ended.status.code(), Some(base::exit_code::PROBLEMS.into()), "{command}: {}", text(&ended.stderr));
+    }
+}

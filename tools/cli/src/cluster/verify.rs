@@ -61,7 +61,7 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, only_known: bool) -> R
             std::thread::sleep(PAUSE);
             continue;
         }
-        output::line(&match globals.output {
+        output::result(&match globals.output {
             Output::Json => as_json(&nodes, &compared).to_string(),
             Output::Text => text(&nodes, &compared),
         })?;

@@ -15,8 +15,8 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, number: Number) -> Res
     let name = format!("{}/{}", number.session, number.sequence);
     let fate = client.outcome(number).map_err(|error| Report::of(&error, &name))?;
     match globals.output {
-        Output::Text => output::line(&format!("{name}: {}", words(&fate)))?,
-        Output::Json => output::line(&object(&name, &fate).to_string())?,
+        Output::Text => output::result(&format!("{name}: {}", words(&fate)))?,
+        Output::Json => output::result(&object(&name, &fate).to_string())?,
     }
     Ok(ExitCode::from(code(&fate)))
 }

@@ -1,4 +1,4 @@
-//! Writes to standard output. A closed pipe is not an error: the process exits quietly.
+//! Writes to standard output. A closed pipe is not an error: it ends a listing, and changes no exit code.
 
 pub(crate) mod data;
 pub(crate) mod progress;
@@ -23,7 +23,10 @@ pub(crate) fn is_coloured() -> bool {
 
 /// Converts a write error into a report. On a broken pipe, exits the process with code 0.
 pub(crate) fn check<T>(written: io::Result<T>) -> Result<T, Report> {
-    or_report(written, |error| Report::local(format!("standard output cannot be written: {error}"), Effect::None))
+    written.map_err(|error| match error.kind() {
+        ErrorKind::BrokenPipe => std::process::exit(0),
+        _ => Report::local(format!("standard output cannot be written: {error}"), Effect::None),
+    })
 }
 
 /// Prints an informational note to standard error.
@@ -63,14 +66,20 @@ pub fn note_build(globals: &Globals) {
     }
 }
 
+/// Prints a line of a listing or a stream. On a broken pipe, exits the process with code 0.
 pub(crate) fn line(text: &str) -> Result<(), Report> {
     check(try_line(text))
+}
+
+/// Prints a command's result. The command goes on if nobody reads it, because its exit code may tell the result too.
+pub(crate) fn result(text: &str) -> Result<(), Report> {
+    check(ignore_closed_pipe(try_line(text)))
 }
 
 /// Prints the result of an applied write. If printing fails, the error still states that the write was applied, so that the user
 /// does not repeat it.
 pub(crate) fn applied(text: &str) -> Result<(), Report> {
-    or_report(try_line(text), |error| Report::result_not_printed(text, error))
+    ignore_closed_pipe(try_line(text)).map_err(|error| Report::result_not_printed(text, &error))
 }
 
 /// Ends a command whose write was applied: prints `text`, or `object` with `-o json`, and returns the exit code.
@@ -85,8 +94,8 @@ pub(crate) fn done(globals: &Globals, text: &str, object: &Value) -> Result<Exit
 /// Ends a command that changed nothing: prints `text`, or `object` with `-o json`, and returns the exit code.
 pub(crate) fn show(globals: &Globals, text: &str, object: &Value) -> Result<ExitCode, Report> {
     match globals.output {
-        Output::Text => line(text)?,
-        Output::Json => line(&object.to_string())?,
+        Output::Text => result(text)?,
+        Output::Json => result(&object.to_string())?,
     }
     Ok(ExitCode::from(exit_code::DONE))
 }
@@ -103,9 +112,6 @@ pub(crate) fn write_line(out: &mut impl Write, line: &str) -> io::Result<()> {
     writeln!(out, "{}", notation::printable_json(line))
 }
 
-fn or_report<T>(written: io::Result<T>, report: impl FnOnce(&io::Error) -> Report) -> Result<T, Report> {
-    match written {
-        Err(error) if error.kind() == ErrorKind::BrokenPipe => std::process::exit(0),
-        written => written.map_err(|error| report(&error)),
-    }
+fn ignore_closed_pipe(written: io::Result<()>) -> io::Result<()> {
+    written.or_else(|error| if error.kind() == ErrorKind::BrokenPipe { Ok(()) } else { Err(error) })
 }

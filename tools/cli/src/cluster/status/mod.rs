@@ -33,7 +33,7 @@ pub(crate) struct StatusOutput {
 
 pub(crate) fn run(client: &mut Client, globals: &Globals, only_known: bool) -> Result<ExitCode, Report> {
     let poll = poll(client, globals, only_known)?;
-    output::line(&poll.text)?;
+    output::result(&poll.text)?;
     Ok(ExitCode::from(if poll.is_healthy { exit_code::DONE } else { exit_code::PROBLEMS }))
 }
 
