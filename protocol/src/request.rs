@@ -71,7 +71,7 @@ pub enum Request<'a> {
     /// Reads one page of keys in bytewise order.
     Scan(Scan<'a>),
     /// Like [`Request::Scan`], but the reply's trailer also lists the keys that expire or belong to a lease
-    /// ([`crate::reply::KeyExpiry::of_page`]). Older servers, below feature level 5, refuse this request as unsupported.
+    /// ([`crate::reply::KeyExpiry::of_page`]).
     ScanWithExpiry(Scan<'a>),
     /// Reads one page of keys as they were at a revision, which needs history. No view is involved: any node can serve the next page, which starts
     /// at the reply's `resume` key unless that is empty.
@@ -137,11 +137,10 @@ pub enum Request<'a> {
         /// The name of the report, with any parameters as in a URL.
         query: &'a str,
     },
-    /// Reads the list of [roles](crate::roles::Role). Older servers refuse this request as unsupported.
+    /// Reads the list of [roles](crate::roles::Role).
     Roles,
     /// Like [`Request::Versions`], but the reply's trailer also has the time and the author of each version
-    /// ([`Stamp::of_page`](crate::timeline::Stamp::of_page)). Older servers refuse this request and the next three as
-    /// unsupported.
+    /// ([`Stamp::of_page`](crate::timeline::Stamp::of_page)).
     VersionsWithStamps {
         /// Key.
         key: &'a [u8],
@@ -162,7 +161,6 @@ pub enum Request<'a> {
     /// This gets past a key whose two values do not fit into one frame, for which the other request is refused.
     NextDifference(Span<'a>),
     /// Like [`Request::Scan`], but the page that reaches the limit is the last one, so it neither opens nor keeps a view.
-    /// Servers up to version 0.7.0 refuse this request as unsupported.
     ScanToLimit {
         /// The range and the options. Its `limit` is the number of keys that the whole scan still wants.
         scan: Scan<'a>,

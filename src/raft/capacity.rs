@@ -84,7 +84,7 @@ impl Raft {
         self.capacities.majority_alone != Capacity::Enough && !self.capacities.is_cut_off
     }
 
-    /// Leader: a follower's capacity without the limits that bind all members, which older versions include in it.
+    /// Leader: a follower's capacity without the limits that bind all members.
     pub(super) fn capacity_alone(&self, peer: &Progress) -> Capacity {
         let Capacities { own, own_alone, .. } = self.capacities;
         let is_shared = |reported: &Capacity| own != own_alone && !own.exceeds(*reported);

@@ -105,7 +105,7 @@ statuses! {
     // Clients take `Unavailable` for a dead host. Some then stop reading from it, and others repeat the call at once.
     FROZEN = FailedPrecondition, "raftkv: the cluster is frozen for a move back to etcd, so nothing was changed; try again after the move";
     NO_ROLES_YET = FailedPrecondition, "raftkv: roles and etcd's passwords need feature level 7, so nothing was changed; upgrade all members, and set cluster-level = auto";
-    NO_LARGE_REQUESTS_YET = FailedPrecondition, "raftkv: the first request above 1.5 MiB or 4,096 operations raises the feature level to 9, so it was not executed; that needs all members connected, and cluster-level = auto";
+    NO_LARGE_REQUESTS_YET = FailedPrecondition, "raftkv: the first request above 1.5 MiB or 4,096 operations raises the feature level to 9, so it was not executed; that needs a report from each member since the leader's start, and cluster-level = auto";
     MEMBER_TOO_SMALL = ResourceExhausted, "raftkv: a member has too little memory or disk space for so large a request, which was not executed: send less, remove keys, or give all members more";
     INVALID_NAME = InvalidArgument, "raftkv: a name has 1 to 255 characters from A-Z a-z 0-9 . _ - @ : / +; nothing was changed";
     DEFAULT_USER = InvalidArgument, "raftkv: the name `default` stands for clients that do not log in, so nothing was changed; use another name, or `raftkv user`";

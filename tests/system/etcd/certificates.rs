@@ -50,7 +50,7 @@ fn a_server_certificate_is_not_enough_for_dialling_c122() {
         |deployed: &Deployed, words| crate::harness::wait_until(super::LONG, words, || is_logged(deployed, words));
 
     start(&mut deployed, [""; 2]);
-    deployed.wait_for_line(0, "Members may refuse this node when it dials them");
+    deployed.wait_for_line(0, "Members will refuse this node when it dials them");
     wait_for_line(&deployed, "(its certificate has the wrong extended key usage");
     deployed.cluster.kill_all();
 

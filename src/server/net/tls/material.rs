@@ -167,7 +167,7 @@ impl Contents {
             };
             warnings.push(pair.cert.error(format!("{why}. This node dials with --peer-cert-file instead")));
         }
-        let warning = |why| of_node.cert.error(format!("{why}. Members may refuse this node when it dials them"));
+        let warning = |why| of_node.cert.error(format!("{why}. Members will refuse this node when it dials them"));
         warnings.extend(fault_of(verifier(), &identity.key.cert).map(warning));
         Ok(warnings)
     }

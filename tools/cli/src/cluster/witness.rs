@@ -104,8 +104,7 @@ impl Steps<'_> {
             "dry_run": is_dry_run,
             "raises_level": raises_level,
         });
-        let level =
-            |verb| format!("the feature level {verb} {WITNESS_LEVEL} for good: no earlier version can be a member");
+        let level = |verb| format!("the feature level {verb} {WITNESS_LEVEL} for good");
         if is_dry_run {
             let passed = format!("{shown} has passed the test from {}; nothing was changed", named(&voters));
             let lines = [Some(passed), raises_level.then(|| level("would rise to"))];
@@ -333,7 +332,7 @@ fn accepted(report: WitnessReport) -> Result<WitnessReport, Report> {
             "LEVEL_HELD",
             exit_code::CONFLICT,
             format!("a witness raises the feature level to {WITNESS_LEVEL} for good, but node {node} has `cluster-level = \"hold\"`"),
-            "set `cluster-level = \"auto\"` and reload, once you no longer want to return to an earlier version",
+            "set `cluster-level = \"auto\"` and reload",
         ),
         (WitnessRefusal::TooLarge, _) => (
             "TOO_LARGE",

@@ -142,9 +142,9 @@ impl fmt::Display for Refusal {
             ),
             Refusal::OldVersion(node) => write!(
                 f,
-                "refused node {node}: it runs a raftkv before 0.9.0, which cannot be in a cluster with this version. \
-                 Either upgrade all nodes to 0.9.0 first, one at a time, or stop all nodes and start them with this \
-                 version"
+                "refused node {node}: node {node} runs a raftkv before 0.9.0, which cannot be in a cluster with a later \
+                 one. Either upgrade all nodes to 0.9.0 first, one at a time, or stop all nodes and start them with the \
+                 newest version"
             ),
             Refusal::Outrun(node) => write!(
                 f,
@@ -195,7 +195,7 @@ impl fmt::Display for Refusal {
                 write!(
                     f,
                     "refused node {node}: node {with} has taken over from etcd with its history, and node {without} has \
-                     not, because it runs a raftkv before 0.7.0 or was restored from a snapshot; start the same version \
+                     not, because it was restored from a snapshot; start the same version \
                      of raftkv on etcd's data directory on every member"
                 )
             }
