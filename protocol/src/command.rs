@@ -1,6 +1,7 @@
 //! Log commands: the body of an entry of kind `Command`. Commands are deterministic: their result depends only on the state
 //! machine and on the entry's header.
 
+use crate::downtime::DOWNTIME_LEVEL;
 use crate::error::DecodeError;
 use crate::history::{HistoryAction, HISTORY_LEVEL};
 use crate::ids::{Index, Sequence, SessionId};
@@ -116,6 +117,11 @@ pub enum Command<'a> {
     },
     /// Changes the roles, or whether clients must log in.
     ChangeAuth(AuthChange<'a>),
+    /// Raises the cluster's [downtime](crate::downtime), which brings the deadlines of all keys nearer. Only leaders write this command.
+    CountDowntime {
+        /// The sum of all counted outages, in milliseconds. A lower number than before changes nothing.
+        total_ms: u64,
+    },
 }
 
 /// A change to one key, either alone or as part of a batch. Each variant corresponds to the [`Command`] of the same name.
@@ -206,6 +212,7 @@ pub fn level_of(encoded: &[u8]) -> u32 {
         // The level of this rare command depends on its action, and on its kind of password hash.
         Some(&crate::codec::CHANGE_USERS) => Command::decode(encoded).map_or(USERS_LEVEL, |command| command.level()),
         Some(&crate::codec::LARGE_TRANSACTION) => LARGE_LEVEL,
+        Some(&crate::codec::COUNT_DOWNTIME) => DOWNTIME_LEVEL,
         Some(kind) if *kind > crate::codec::LAST_OF_LEVEL_6 => ROLES_LEVEL,
         Some(kind) if *kind > crate::codec::LAST_OF_LEVEL_4 => HISTORY_LEVEL,
         Some(kind) if *kind > crate::codec::LAST_OF_LEVEL_3 => 4,
@@ -228,6 +235,7 @@ impl<'a> Command<'a> {
             Self::ChangeUsers(change) if !change.sets_bcrypt_password() => USERS_LEVEL,
             Self::ChangeUsers(_) | Self::ChangeAuth(_) => ROLES_LEVEL,
             Self::Program(_) | Self::DatedProgram(_) => PROGRAM_LEVEL,
+            Self::CountDowntime { .. } => DOWNTIME_LEVEL,
             _ => 0,
         }
     }

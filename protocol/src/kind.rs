@@ -149,6 +149,8 @@ kinds! {
     DiskReport = 0xd7, "DISK_REPORT";
     /// [`crate::pair::PairReport`].
     PairReport = 0xd8, "PAIR_REPORT";
+    /// [`crate::downtime::ClockReport`].
+    ClockReport = 0xd9, "CLOCK_REPORT";
     /// [`crate::snapshot::Transfer::Fetch`].
     SnapshotFetch = 0xe0, "SNAPSHOT_FETCH";
     /// [`crate::snapshot::Transfer::Chunk`].

@@ -34,6 +34,7 @@ mod codec;
 pub mod command;
 pub mod configuration;
 pub mod disk;
+pub mod downtime;
 pub mod entry;
 pub mod error;
 pub mod format;
@@ -100,7 +101,8 @@ pub const VERSION_MAX: u16 = 1;
 /// 9. [Large transactions](transaction::Transaction::is_large), and the longer values that they write. A cluster reaches
 ///    this level only with the first of them.
 /// 10. Two voters can have a [witness](pair). A cluster reaches this level only when one is set.
-pub const FEATURE_LEVEL: u32 = 10;
+/// 11. The TTLs of keys count a [downtime]. A cluster reaches this level only after an outage, and with a Redis port.
+pub const FEATURE_LEVEL: u32 = 11;
 /// The feature level to which a leader raises its cluster before it logs a command. Lower levels occur only in stored
 /// data, and under a leader of version 0.9.0.
 pub const BASE_LEVEL: u32 = 8;

@@ -141,6 +141,7 @@ mod switch {
         // clients
         DefiniteAtDeadline, "definite-at-deadline", "a write that times out is answered \"not executed\" although it is already in the log (C-23)";
         CreditAtDeadline, "credit-at-deadline", "a write that times out but is still uncommitted no longer counts as a request in flight (C-26)";
+        OutageByOwnClock, "outage-by-own-clock", "a leader counts an outage by its own clock alone (C-366)";
         LogTimeCatchesUp, "log-time-catches-up", "the clock that timestamps entries runs 10 % faster than real time (C-25)";
         // These bugs are in tools/client, which has its own switch. Arm both switches.
         KeepAliveWaits, "keep-alive-waits", "a client that renews a lease waits for a frozen leader until the lease expires (C-44)";

@@ -16,9 +16,11 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use base::disk::{DirLock, Disk, Failed};
-use engine::replica;
+use engine::node::clock_record;
+use engine::replica::{self, ClockRecord};
 use log::warn;
 use notation::Point;
+use protocol::downtime::NO_OFFSET;
 use protocol::format::{ClusterIdentity, Member};
 use protocol::member_list::BackupMark;
 use protocol::NodeId;
@@ -92,8 +94,9 @@ pub fn restore(
     let random = || random().map_err(RestoreError::io("draw", Path::new("a random number")));
     let place = owner::first_existing(&node.data);
     // The directory may also hold the files of others, which must keep their owners.
-    let is_restored =
-        |name: &Path| is_node_file(name) || name == Path::new("LOCK") || name == Path::new(State::Restoring.marker());
+    let is_restored = |name: &Path| {
+        is_node_file(name) || ["LOCK", clock_record::NAME, State::Restoring.marker()].map(Path::new).contains(&name)
+    };
     let set_owner = |dir: &Path| owner::give_to_owner_of(&place, dir, is_restored);
     restore_on(&Disk::real(), source, node, args, at, [random()?, random()?], &set_owner)
 }
@@ -277,6 +280,11 @@ fn make(
     let beginning = backup.restore_point(&node.members, jump);
     let taker = write_meta(directory, lock.clone(), node.id, &beginning, backup.level(), random[0])?;
     backup.write(&beginning, taker, random[1], dir)?;
+    // The new cluster's first leader counts the time since the backup as an outage (C-366).
+    directory.remove(clock_record::NAME)?; // left by an earlier node
+    if let Some(own_offset) = backup.key_time_offset() {
+        clock_record::write(directory.disk(), dir, ClockRecord { logged_offset: NO_OFFSET, own_offset })?;
+    }
     directory.remove(SPOOL)?;
     directory.remove(CONVERTED)?;
     directory.remove(REWOUND)?;
@@ -309,6 +317,7 @@ fn write_meta(
 fn clear(directory: &DataDirectory) -> Result<(), Failed> {
     let is_written = |name: &&PathBuf| is_node_file(name) || begins_with(name, &[SPOOL, CONVERTED, REWOUND]);
     directory.list()?.iter().filter(is_written).try_for_each(|name| directory.remove(name))?;
+    directory.remove(clock_record::NAME)?;
     directory.sync()
 }
 

@@ -117,6 +117,10 @@ impl Store {
                 self.set_clock(revision, origin);
                 self.remove_expired(revision, origin.log_time)
             }
+            Command::CountDowntime { total_ms } => {
+                self.downtime_ms = self.downtime_ms.max(*total_ms);
+                Outcome::Ended
+            }
             Command::KeepLeases(leases) => {
                 let kept = leases.map(|lease| u8::from(self.sessions.keep_lease(lease, origin.log_time)));
                 self.results = Some(kept.collect());
@@ -161,7 +165,8 @@ impl Store {
         transaction: &Transaction<'_>,
         mut progress: Progress,
     ) -> Option<Reply> {
-        let mut applying = Applying::new(&mut self.list, &mut self.expiries, revision, origin.log_time);
+        let mut applying =
+            Applying::new(&mut self.list, &mut self.expiries, revision, origin.log_time, self.downtime_ms);
         let result = applying.transaction(transaction, &mut progress, &mut self.allowance, &mut self.grant);
         let keys = applying.keys;
         self.count(keys);
@@ -171,8 +176,8 @@ impl Store {
 
     /// Removes the next keys of the leases that this entry has closed. Returns the entry's `reply` once none are left.
     fn remove_closed(&mut self, revision: Index, log_time: LogTime, reply: Reply) -> Option<Reply> {
-        let removed =
-            Applying::new(&mut self.list, &mut self.expiries, revision, log_time).remove_closed(self.allowance);
+        let removed = Applying::new(&mut self.list, &mut self.expiries, revision, log_time, self.downtime_ms)
+            .remove_closed(self.allowance);
         (self.keys, self.allowance) = (self.keys - removed, self.allowance - removed);
         if self.expiries.is_closing() {
             return self.pause(Unfinished::Closing(reply));
@@ -214,7 +219,7 @@ impl Store {
 
     /// Removes expired keys and leases in deadline order, up to the limit for one entry (C-50).
     fn remove_expired(&mut self, revision: Index, log_time: LogTime) -> Outcome {
-        let mut applying = Applying::new(&mut self.list, &mut self.expiries, revision, log_time);
+        let mut applying = Applying::new(&mut self.list, &mut self.expiries, revision, log_time, self.downtime_ms);
         let mut left = crate::limits::KEYS_EXPIRED_PER_ENTRY - applying.remove_expired();
         let keys = applying.keys;
         self.count(keys);
@@ -244,7 +249,8 @@ impl Store {
         origin: Origin,
         execute: impl FnOnce(&mut Applying<'_>, &mut Arc<Users>) -> (Outcome, Option<transaction::Results>),
     ) -> Executed {
-        let mut applying = Applying::new(&mut self.list, &mut self.expiries, revision, origin.log_time);
+        let mut applying =
+            Applying::new(&mut self.list, &mut self.expiries, revision, origin.log_time, self.downtime_ms);
         let executed;
         (executed, self.results) =
             self.sessions.execute_once(origin, revision, || execute(&mut applying, &mut self.users));

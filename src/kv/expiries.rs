@@ -203,8 +203,8 @@ impl Expiries {
     }
 
     /// Pops the key with the earliest deadline, if that deadline has passed. The caller removes the key from the store.
-    pub(super) fn pop_expired(&mut self, log_time: LogTime) -> Option<Box<[u8]>> {
-        self.first().filter(|(time, _)| *time <= log_time)?;
+    pub(super) fn pop_expired(&mut self, key_time: LogTime) -> Option<Box<[u8]>> {
+        self.first().filter(|(time, _)| *time <= key_time)?;
         let Expiring { ends, key } = self.deadlines.pop_first()?;
         self.deadline_sum -= u128::from(ends.0);
         Some(Box::from(&*key))

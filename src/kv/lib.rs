@@ -152,6 +152,7 @@ pub struct Store {
     grant: cost::Grant,
     /// See [`Features::level`].
     level: u32,
+    downtime_ms: u64,
 }
 
 impl Default for Store {
@@ -182,6 +183,7 @@ impl Store {
         assert!(index == restored.built.applied(), "a list of {} at position {index}", restored.built.applied());
         let mut built = restored.built;
         (self.keys, self.level, self.unfinished) = (built.keys(), built.level, None);
+        self.downtime_ms = built.downtime_ms;
         self.stop_moving_tables();
         let loaded = built.take_tables();
         let old_tables = Tables {
@@ -223,6 +225,17 @@ impl Store {
     /// See [`Features::level`]. A rule that changes the result of an entry applies only from the level that has it.
     pub fn level(&self) -> u32 {
         self.level
+    }
+
+    /// The sum of the outages that the TTLs of keys have counted (C-366).
+    pub fn downtime_ms(&self) -> u64 {
+        self.downtime_ms
+    }
+
+    /// Converts a log time to the time in which keys have their deadlines.
+    #[inline]
+    pub fn key_time(&self, log_time: LogTime) -> LogTime {
+        log_time.with_downtime(self.downtime_ms)
     }
 
     /// Lists one page of the leases with ids above `after`, as of `log_time`. Administrators see all leases; other users see the leases
@@ -282,14 +295,14 @@ impl Store {
         self.list.take_changes()
     }
 
-    /// The time at which the next key or lease expires unless it is renewed. A [`Command::RemoveEnded`] is due then (C-50).
+    /// The log time at which the next key or lease expires unless it is renewed. A [`Command::RemoveEnded`] is due then (C-50).
     pub fn next_expiry(&self) -> Option<LogTime> {
         [self.next_deadline(), self.sessions.first_lease_expiry()].into_iter().flatten().min()
     }
 
     /// The same for the keys that have a TTL of their own.
     pub fn next_deadline(&self) -> Option<LogTime> {
-        self.expiries.first().map(|(time, _)| time)
+        self.expiries.first().map(|(time, _)| LogTime(time.0.saturating_sub(self.downtime_ms)))
     }
 
     pub fn deadlines(&self) -> Deadlines {
@@ -300,7 +313,7 @@ impl Store {
     pub fn has_expiry_backlog(&self, log_time: LogTime) -> bool {
         self.expiries
             .deadlines()
-            .take_while(|time| *time <= log_time)
+            .take_while(|time| *time <= self.key_time(log_time))
             .nth(crate::limits::KEYS_EXPIRED_PER_ENTRY)
             .is_some()
     }
@@ -308,7 +321,7 @@ impl Store {
     /// The properties that decide which versions of raftkv can read this state.
     pub fn features(&self) -> Features {
         let has_expiry = !self.expiries.is_empty() || self.sessions.has_transacted() || self.sessions.has_singles();
-        Features { has_expiry, level: self.level, history: self.history_bounds() }
+        Features { has_expiry, level: self.level, history: self.history_bounds(), downtime_ms: self.downtime_ms }
     }
 
     /// Captures all sessions for a snapshot, in constant time (C-22).
@@ -354,7 +367,8 @@ impl Store {
     /// from the log or from a snapshot. Different states collide with probability 2^-64, or 2^-32 if they differ in only one value.
     pub fn digest(&self) -> u64 {
         let parts = [self.list.digest(), self.sessions.digest(), self.users.digest(), self.stamps.digest()];
-        parts.into_iter().fold(0, u64::wrapping_add)
+        let of_downtime = if self.downtime_ms == 0 { 0 } else { digest::hash([self.downtime_ms, 0, 0, 1]) };
+        parts.into_iter().fold(of_downtime, u64::wrapping_add)
     }
 
     /// The charges for all allocated blocks: nodes, versions and tables, including those that are waiting to be freed.
@@ -423,7 +437,7 @@ impl Store {
 
     fn over(mut built: Built, users: Arc<Users>) -> Self {
         let keys = built.keys();
-        let level = built.level;
+        let (level, downtime_ms) = (built.level, built.downtime_ms);
         let Tables { heap: table_heap, expiries, sessions } = built.take_tables();
         let stamps = std::mem::take(&mut built.stamps);
         let (list, slice_keys) = (skiplist::Writer::over(built), crate::limits::SLICE_KEYS);
@@ -442,6 +456,7 @@ impl Store {
             allowance: slice_keys,
             grant: cost::Grant::default(),
             level,
+            downtime_ms,
         };
         store.list.users().put(&store.users);
         store.replace_stamps(stamps);

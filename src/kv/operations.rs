@@ -66,15 +66,23 @@ pub(super) struct Applying<'s> {
     pub(super) expiries: &'s mut Expiries,
     pub(super) revision: Index,
     pub(super) log_time: LogTime,
+    /// The time with which the deadlines of keys are compared.
+    pub(super) key_time: LogTime,
     /// The net change in the number of keys.
     pub(super) keys: i64,
 }
 
 impl<'s> Applying<'s> {
     #[inline]
-    pub(super) fn new(list: &'s mut Writer, expiries: &'s mut Expiries, revision: Index, log_time: LogTime) -> Self {
+    pub(super) fn new(
+        list: &'s mut Writer,
+        expiries: &'s mut Expiries,
+        revision: Index,
+        log_time: LogTime,
+        downtime_ms: u64,
+    ) -> Self {
         list.set_log_time(log_time);
-        Self { list, expiries, revision, log_time, keys: 0 }
+        Self { list, expiries, revision, log_time, key_time: log_time.with_downtime(downtime_ms), keys: 0 }
     }
 
     /// Executes a command on keys. Transactions and programs may also return step results.
@@ -96,7 +104,7 @@ impl<'s> Applying<'s> {
 
     /// Removes expired keys in deadline order, up to the limit for one entry. Returns the number removed.
     pub(super) fn remove_expired(&mut self) -> usize {
-        let expired = std::iter::from_fn(|| self.expiries.pop_expired(self.log_time));
+        let expired = std::iter::from_fn(|| self.expiries.pop_expired(self.key_time));
         let expired: Vec<Box<[u8]>> = expired.take(limits::KEYS_EXPIRED_PER_ENTRY).collect();
         self.remove_all(expired.iter().map(|key| &**key), Cause::Expired);
         expired.len()
@@ -124,13 +132,13 @@ impl<'s> Applying<'s> {
     /// Removes those of `keys` whose deadline has passed, so that a command never sees an expired key (C-50).
     #[inline]
     pub(super) fn expire_keys_of<'k, I: Iterator<Item = &'k [u8]>>(&mut self, keys: impl FnOnce() -> I) {
-        let has_passed = |time: LogTime| time <= self.log_time;
+        let has_passed = |time: LogTime| time <= self.key_time;
         if !self.expiries.first().is_some_and(|(first, _)| has_passed(first)) {
             return;
         }
         for key in keys() {
             let ends = self.list.found(key).map(|found| found.ends);
-            if matches!(ends, Some(Expiry::At(time)) if time <= self.log_time) {
+            if matches!(ends, Some(Expiry::At(time)) if time <= self.key_time) {
                 self.remove_all(std::iter::once(key), Cause::Expired);
             }
         }
@@ -161,7 +169,7 @@ impl<'s> Applying<'s> {
     /// Resolves a TTL. A lease that it refers to must be open.
     #[inline]
     fn lifetime(&self, ttl: Ttl) -> Lifetime {
-        Lifetime::of(ttl, self.log_time, self.expiries).expect("the dry run has found the lease")
+        Lifetime::of(ttl, self.key_time, self.expiries).expect("the dry run has found the lease")
     }
 
     /// Passes the key's current state to `decide` and applies the write that it returns.
@@ -243,11 +251,11 @@ impl<'a> Write<'a> {
 }
 
 impl Lifetime {
-    /// Resolves a TTL at `log_time`. Returns `None` if no open lease has the name that the TTL gives.
+    /// Resolves a TTL at `key_time`. Returns `None` if no open lease has the name that the TTL gives.
     #[inline]
-    pub(super) fn of(ttl: Ttl, log_time: LogTime, expiries: &Expiries) -> Option<Lifetime> {
+    pub(super) fn of(ttl: Ttl, key_time: LogTime, expiries: &Expiries) -> Option<Lifetime> {
         Some(match ttl {
-            Ttl::For(ms) => Self::Set(Expiry::At(LogTime(log_time.0.saturating_add(ms)))),
+            Ttl::For(ms) => Self::Set(Expiry::At(LogTime(key_time.0.saturating_add(ms)))),
             Ttl::With(lease) => Self::Claimed(expiries.named_expiry(ttl).unwrap_or(Expiry::With(lease))),
             Ttl::Named(_) => Self::Set(expiries.named_expiry(ttl)?),
             Ttl::Forever => Self::Set(Expiry::Never),

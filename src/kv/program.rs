@@ -20,14 +20,14 @@ use crate::limits::{FRACTION_BYTES_MAX, PROGRAM_COPIED_BYTES_MAX, PROGRAM_READ_B
 /// The outcome of a skipped instruction and of a failed test.
 const SKIPPED: Outcome = Outcome::Mismatch(Index(0));
 
-/// The result of [`Op::Get`] at `log_time` for a key whose state is `found`.
+/// The result of [`Op::Get`] at `key_time` for a key whose state is `found`.
 #[inline]
-pub fn property(property: Property, found: Option<Found<'_>>, log_time: LogTime) -> StepResult<'_> {
+pub fn property(property: Property, found: Option<Found<'_>>, key_time: LogTime) -> StepResult<'_> {
     let sum = match (property, found) {
         (Property::Value | Property::Length, None) => return StepResult::Missing,
         (Property::Value, Some(Found { versioned, ends })) => return StepResult::Found { versioned, ends },
         (Property::Length, Some(found)) => found.versioned.value.len() as i64,
-        (Property::TimeLeft, found) => found.map_or(-2, |found| time_left(&found, log_time).unwrap_or(-1)),
+        (Property::TimeLeft, found) => found.map_or(-2, |found| time_left(&found, key_time).unwrap_or(-1)),
         (Property::Revision, found) => found.map_or(0, |found| found.versioned.revision.0.cast_signed()),
     };
     StepResult::Number { sum, created: false }
@@ -109,7 +109,7 @@ impl Applying<'_> {
                 _ if when != When::Always && held != (when == When::Held) => SKIPPED,
                 Op::Stop => return (Outcome::TransactionResult { held: false }, None),
                 Op::Test(test) => {
-                    held = holds(test, self.list.found(key), self.log_time);
+                    held = holds(test, self.list.found(key), self.key_time);
                     if held {
                         Outcome::Exists
                     } else {
@@ -124,7 +124,7 @@ impl Applying<'_> {
                 }
                 _ => self.edit(key, op).unwrap_or_else(Outcome::from),
             };
-            let read = |wanted| property(wanted, self.list.found(key), self.log_time);
+            let read = |wanted| property(wanted, self.list.found(key), self.key_time);
             match (op, outcome) {
                 _ if !reports => {}
                 (Op::Get(wanted), Outcome::Exists) => reported.result(read(wanted)),
@@ -192,7 +192,7 @@ impl Applying<'_> {
             }
             Op::Expire(ms) => self.set_ttl(key, lasts(ms)),
             Op::Extend(ms) => {
-                let left = self.list.found(key).and_then(|found| time_left(&found, self.log_time));
+                let left = self.list.found(key).and_then(|found| time_left(&found, self.key_time));
                 self.edit(key, Op::Expire(left.ok_or(Refusal::NotFound)?.cast_unsigned().saturating_add(ms)))
             }
             Op::Rename(to) => self.rename(key, to),
@@ -226,20 +226,20 @@ impl Applying<'_> {
     }
 }
 
-fn holds(test: Test<'_>, found: Option<Found<'_>>, log_time: LogTime) -> bool {
+fn holds(test: Test<'_>, found: Option<Found<'_>>, key_time: LogTime) -> bool {
     let Some(found) = found else { return test == Test::RevisionIs(0) };
     match test {
         Test::Exists => true,
         Test::ValueIs(value) => found.versioned.value == value,
         Test::RevisionIs(revision) => found.versioned.revision.0 == revision,
-        Test::Expires => time_left(&found, log_time).is_some(),
-        Test::EndsBefore(ms) => time_left(&found, log_time).is_some_and(|left| left < ms),
-        Test::EndsAfter(ms) => time_left(&found, log_time).is_none_or(|left| left > ms),
+        Test::Expires => time_left(&found, key_time).is_some(),
+        Test::EndsBefore(ms) => time_left(&found, key_time).is_some_and(|left| left < ms),
+        Test::EndsAfter(ms) => time_left(&found, key_time).is_none_or(|left| left > ms),
     }
 }
 
 /// Milliseconds until the key's deadline, if it has one.
-fn time_left(found: &Found<'_>, log_time: LogTime) -> Option<i64> {
+fn time_left(found: &Found<'_>, key_time: LogTime) -> Option<i64> {
     let Expiry::At(time) = found.ends else { return None };
-    Some(i64::try_from(time.0.saturating_sub(log_time.0)).unwrap_or(i64::MAX))
+    Some(i64::try_from(time.0.saturating_sub(key_time.0)).unwrap_or(i64::MAX))
 }

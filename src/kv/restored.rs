@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use protocol::configuration::Configuration;
 use protocol::format::ClusterIdentity;
-use protocol::Position;
+use protocol::{LogTime, Position};
 
 use super::{Bounds, Built, CapturedSessions, Stamps, Users};
 
-/// The properties of a state that decide the format version of its snapshot.
+/// The properties of a state that decide the format version of its snapshot, and how its keys are to be read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Features {
     /// Some keys expire, or some sessions hold data that snapshot versions below 3 cannot represent.
@@ -18,6 +18,15 @@ pub struct Features {
     pub level: u32,
     /// The bounds of the history, if it is on.
     pub history: Option<Bounds>,
+    /// See [`crate::Store::downtime_ms`].
+    pub downtime_ms: u64,
+}
+
+impl Features {
+    /// See [`crate::Store::key_time`].
+    pub fn key_time(&self, log_time: LogTime) -> LogTime {
+        log_time.with_downtime(self.downtime_ms)
+    }
 }
 
 /// Everything in a snapshot except the keys, captured when the snapshot's view was opened (C-22).

@@ -89,15 +89,15 @@ impl<'a> Timeline<'a> {
         Ok(page)
     }
 
-    /// Returns one page of the keys that the span has changed. Times to live count from `log_time`. The page exceeds
+    /// Returns one page of the keys that the span has changed. Times to live count from `key_time`. The page exceeds
     /// [`REPLY_BYTES_MAX`] only if its first key does.
-    pub fn differences(&mut self, span: &Span<'_>, log_time: LogTime) -> Result<DifferencePage<'a>, Refusal> {
-        self.differences_up_to(PAGE_BYTES_MAX, span, log_time)
+    pub fn differences(&mut self, span: &Span<'_>, key_time: LogTime) -> Result<DifferencePage<'a>, Refusal> {
+        self.differences_up_to(PAGE_BYTES_MAX, span, key_time)
     }
 
     /// Like [`Timeline::differences`], for a page of one key, without that key's earlier value.
-    pub fn next_difference(&mut self, span: &Span<'_>, log_time: LogTime) -> Result<DifferencePage<'a>, Refusal> {
-        let mut page = self.differences_up_to(1, span, log_time)?;
+    pub fn next_difference(&mut self, span: &Span<'_>, key_time: LogTime) -> Result<DifferencePage<'a>, Refusal> {
+        let mut page = self.differences_up_to(1, span, key_time)?;
         for (versioned, _) in page.differences.iter_mut().filter_map(|difference| difference.before.value.as_mut()) {
             versioned.value = &[];
         }
@@ -109,7 +109,7 @@ impl<'a> Timeline<'a> {
         &mut self,
         full_bytes: usize,
         span: &Span<'_>,
-        log_time: LogTime,
+        key_time: LogTime,
     ) -> Result<DifferencePage<'a>, Refusal> {
         self.history.at(span.after)?;
         let last_state = self.history.at(span.up_to)?;
@@ -119,7 +119,7 @@ impl<'a> Timeline<'a> {
         let changes = self.history.changes_after(after, skip, span.up_to).ok_or(Refusal::Compacted)?;
         let state = |since, found: Option<Found<'a>>| KeyState {
             since,
-            value: found.map(|found| (found.versioned, expiry_at(found.ends, log_time))),
+            value: found.map(|found| (found.versioned, expiry_at(found.ends, key_time))),
         };
         let mut page = DifferencePage::default();
         let mut bytes = 0;
@@ -225,9 +225,9 @@ impl Agent {
     }
 }
 
-/// A key's expiry with the time that is left at `log_time`.
-pub fn expiry_at(ends: Expiry, log_time: LogTime) -> KeyExpiry {
-    let left_ms = if let Expiry::At(time) = ends { time.0.saturating_sub(log_time.0) } else { 0 };
+/// A key's expiry with the time that is left at `key_time`.
+pub fn expiry_at(ends: Expiry, key_time: LogTime) -> KeyExpiry {
+    let left_ms = if let Expiry::At(time) = ends { time.0.saturating_sub(key_time.0) } else { 0 };
     KeyExpiry { ends, left_ms }
 }
 

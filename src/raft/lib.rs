@@ -350,6 +350,8 @@ pub struct Leader {
     /// The index of this term's no-op.
     term_start: Index,
     reads: Reads,
+    /// See [`Raft::grant_reads_from`].
+    reads_from: Index,
     read_lease: ReadLease,
     clock: LogClock,
     /// The index and size in bytes of each uncommitted entry.
@@ -399,6 +401,7 @@ impl Leader {
             heartbeat_at: now,
             term_start: last.next(),
             reads: Reads::default(),
+            reads_from: Index(0),
             read_lease: ReadLease::NONE,
             clock: LogClock::new(
                 now,

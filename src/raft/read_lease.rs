@@ -80,7 +80,7 @@ impl Raft {
     /// Any input or [`Raft::ready`] can revoke the read lease. Call this again, and update the readers, before sending the messages of a `ready`.
     pub fn lease_until(&self) -> Option<Time> {
         let Role::Leader(leader) = &self.role else { return None };
-        if !self.has_committed_in_own_term() || leader.read_lease.is_renounced || self.stop.is_some() {
+        if !self.may_grant_reads() || leader.read_lease.is_renounced || self.stop.is_some() {
             return None;
         }
         // Recomputed on every call: after a membership change, the nodes that promised may no longer be a majority (C-28).

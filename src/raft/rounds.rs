@@ -86,6 +86,17 @@ impl Raft {
         }
     }
 
+    /// Leader: lets reads wait until the entry at `index` is committed. This holds until the next call or the next term.
+    pub fn grant_reads_from(&mut self, index: Index) {
+        if let Role::Leader(leader) = &mut self.role {
+            leader.reads_from = index;
+        }
+    }
+
+    pub(super) fn may_grant_reads(&self) -> bool {
+        matches!(&self.role, Role::Leader(leader) if self.commit >= leader.term_start.max(leader.reads_from))
+    }
+
     pub(super) fn refuse_read(&mut self, token: u64) {
         let leader = self.leader().filter(|leader| *leader != self.settings.id);
         self.reads_done.push(ReadState { token, result: Err(ReadRefused { leader }) });
@@ -138,12 +149,12 @@ impl Raft {
     /// Leader: begins a round if one is due. A read starts a new round only if no other read is waiting for a round to be confirmed. Reads that
     /// arrive during that wait share the next round, so higher load means more reads per round instead of more rounds.
     pub(super) fn begin_round_if_due(&mut self, now: Time) {
-        let committed_own = self.has_committed_in_own_term();
+        let may_grant = self.may_grant_reads();
         let (heartbeat, timeout) = (self.settings.tuning.heartbeat, self.settings.tuning.election_timeout_min);
         let (commit, span) = (self.commit, self.lease_span());
         let Role::Leader(leader) = &mut self.role else { return };
         let heartbeat_due = now >= leader.heartbeat_at;
-        let reads_due = committed_own && !leader.reads.arrived.is_empty() && leader.reads.waiting.is_empty();
+        let reads_due = may_grant && !leader.reads.arrived.is_empty() && leader.reads.waiting.is_empty();
         let next = Round(leader.round.0.checked_add(1).expect("rounds do not run out"));
         let lease_due = leader.read_lease.renew_if_due(now, next, span);
         if !heartbeat_due && !reads_due && !lease_due {
@@ -164,7 +175,7 @@ impl Raft {
             leader.heartbeat_at = now + heartbeat;
         }
         // Reads wait until an entry of this term is committed, because the commit index may be stale before that (C-18, T-31).
-        if committed_own {
+        if may_grant {
             let reads = &mut leader.reads;
             reads.waiting.extend(reads.arrived.drain(..).map(|reader| (leader.round, commit, reader)));
         }

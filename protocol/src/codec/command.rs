@@ -58,6 +58,7 @@ pub(crate) const OPEN_NAMED_LEASE: u8 = 24;
 const CHANGE_AUTH: u8 = 25;
 /// See [`Transaction::is_large`]. Such a transaction may also be an extended one.
 pub(crate) const LARGE_TRANSACTION: u8 = 26;
+pub(crate) const COUNT_DOWNTIME: u8 = 27;
 
 impl<'a> Command<'a> {
     /// Returns the number of bytes that [`Command::encode`] appends.
@@ -70,6 +71,7 @@ impl<'a> Command<'a> {
             }
             Self::Transaction(transaction) => COMMAND_HEADER_BYTES + transaction.encoded_len(),
             Self::OpenLease { .. } | Self::CloseLease { .. } => COMMAND_HEADER_BYTES + LEASE_BYTES,
+            Self::CountDowntime { .. } => COMMAND_HEADER_BYTES + NUMBER_BYTES,
             Self::OpenNamedLease { .. } => COMMAND_HEADER_BYTES + 2 * LEASE_BYTES,
             Self::History(_) => COMMAND_HEADER_BYTES + super::history::ACTION_BYTES,
             Self::KeepLeases(leases) => COMMAND_HEADER_BYTES + leases.encoded.len(),
@@ -111,6 +113,10 @@ impl<'a> Command<'a> {
             Self::OpenLease { ttl_ms } => {
                 put_head(out, OPEN_LEASE, 0, 0);
                 out.put_u64_le(*ttl_ms);
+            }
+            Self::CountDowntime { total_ms } => {
+                put_head(out, COUNT_DOWNTIME, 0, 0);
+                out.put_u64_le(*total_ms);
             }
             Self::CloseLease { lease } => {
                 put_head(out, CLOSE_LEASE, 0, 0);
@@ -190,7 +196,7 @@ impl<'a> Command<'a> {
     pub fn decode(bytes: &'a [u8]) -> Result<Self, DecodeError> {
         let mut fields = Fields::new(bytes);
         let kind = fields.u8("command kind")?;
-        if !(PUT..=CHANGE_USERS).contains(&kind) && !(PROGRAM..=LARGE_TRANSACTION).contains(&kind) {
+        if !(PUT..=CHANGE_USERS).contains(&kind) && !(PROGRAM..=COUNT_DOWNTIME).contains(&kind) {
             return Err(DecodeError::UnknownCommand(kind));
         }
         if (PUT..=INCREMENT).contains(&kind) {
@@ -247,6 +253,7 @@ impl<'a> Command<'a> {
                 0 => return Err(DecodeError::Value { field: "lease name", value: 0 }),
                 name => Self::OpenNamedLease { name, ttl_ms: fields.u64("lease TTL")? },
             },
+            COUNT_DOWNTIME => Self::CountDowntime { total_ms: fields.u64("downtime")? },
             CLOSE_LEASE => Self::CloseLease { lease: SessionId(fields.u64("lease")?) },
             OPEN_LEASE => Self::OpenLease { ttl_ms: fields.u64("lease TTL")? },
             _ => Self::QueryOutcome {

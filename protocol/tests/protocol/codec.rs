@@ -243,6 +243,7 @@ fn each_kind_is_accepted_by_only_one_decoder() {
             raftkv_protocol::memory::MemoryReport::decode(&frame).map(|_| ()),
             raftkv_protocol::disk::DiskReport::decode(&frame).map(|_| ()),
             raftkv_protocol::pair::PairReport::decode(&frame).map(|_| ()),
+            raftkv_protocol::downtime::ClockReport::decode(&frame).map(|_| ()),
             raftkv_protocol::log_fetch::LogFetch::decode(&frame).map(|_| ()),
             raftkv_protocol::log_fetch::LogPage::decode(&frame).map(|_| ()),
         ];

@@ -117,6 +117,9 @@ fn frames_are_encoded_as_committed() {
     let plain =
         plain.map(|(name, note, kind)| (name, note, Sample::Plain(crate::common::Plain::of(kind, [1, 2, 3, 4]))));
     kinds.extend(check_frames("log.txt", "Fetching committed entries.", plain.to_vec()));
+    let report = Sample::Plain(crate::common::Plain::of(Kind::ClockReport, [1, 2, 3, 4]));
+    let report = ("clock_report", "An answer: the key time would be 1, counted from the logged offset 2.", report);
+    kinds.extend(check_frames("clock.txt", "Measuring an outage.", vec![report]));
     // The tests below check the vectors of these kinds.
     kinds.extend([Kind::StartReport, Kind::MemberMessage, Kind::MemoryReport, Kind::DiskReport, Kind::PairReport]);
     for kind in Kind::ALL {
@@ -283,6 +286,7 @@ fn commands_are_encoded_as_committed() {
         ),
         ("open_lease", "open a session that lasts 10 s without being used", Command::OpenLease { ttl_ms: 10_000 }),
         ("remove_ended", "remove what has come to its end", Command::RemoveEnded),
+        ("count_downtime", "the outages have taken 9 s in all", Command::CountDowntime { total_ms: 9_000 }),
         ("keep_leases", "lease 42 is used", Command::KeepLeases(Leases::one(&[42, 0, 0, 0, 0, 0, 0, 0]))),
         ("close_lease", "end lease 42", Command::CloseLease { lease: SessionId(42) }),
         ("offer_session", "ask for the id of a single-write session", Command::OfferSession),

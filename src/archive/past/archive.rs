@@ -45,9 +45,9 @@ impl Past for Line {
         (self.reader.notes)(&format!("the archive lacks the changes of the revisions {} to {up_to}", after.next()));
     }
 
-    fn state(&mut self, revision: Index, visit: &mut dyn FnMut(ViewPinned<'_>, LogTime)) -> Result<(), Error> {
+    fn state(&mut self, revision: Index, visit: &mut dyn FnMut(ViewPinned<'_>, LogTime, u64)) -> Result<(), Error> {
         let state = self.state_at(revision)?;
-        visit(state.store.reader().pin().current(), state.position.log_time);
+        visit(state.store.reader().pin().current(), state.position.log_time, state.store.downtime_ms());
         Ok(())
     }
 

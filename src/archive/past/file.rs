@@ -54,12 +54,12 @@ impl Past for Loaded {
         Ok(Some((first, last.min(up_to))).filter(|(first, last)| first < last))
     }
 
-    fn state(&mut self, revision: Index, visit: &mut dyn FnMut(ViewPinned<'_>, LogTime)) -> Result<(), Error> {
+    fn state(&mut self, revision: Index, visit: &mut dyn FnMut(ViewPinned<'_>, LogTime, u64)) -> Result<(), Error> {
         self.check(revision)?;
         let mut reader = self.store.reader();
         let pinned = reader.pin();
         let state = pinned.history().map_or(Ok(pinned.current()), |history| history.at(revision));
-        visit(state.expect("the revision is in the history"), self.log_time);
+        visit(state.expect("the revision is in the history"), self.log_time, self.store.downtime_ms());
         Ok(())
     }
 

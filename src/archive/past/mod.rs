@@ -36,8 +36,8 @@ pub(crate) trait Past {
     }
     /// Tells the user that the revisions in between are not listed.
     fn note_gap(&self, _after: Index, _up_to: Index) {}
-    /// Passes the keys at a revision, and its log time, to `visit`.
-    fn state(&mut self, revision: Index, visit: &mut dyn FnMut(ViewPinned<'_>, LogTime)) -> Result<(), Error>;
+    /// Passes the keys at a revision, and its log time and downtime, to `visit`.
+    fn state(&mut self, revision: Index, visit: &mut dyn FnMut(ViewPinned<'_>, LogTime, u64)) -> Result<(), Error>;
     /// Passes the changes after `after`, up to and including `up_to`, to `visit` in order.
     fn changes(&mut self, after: Index, up_to: Index, visit: &mut VisitChange<'_>) -> Result<(), Error>;
 }
@@ -127,7 +127,7 @@ impl Queries {
         pages: &mut [KeyVersions],
     ) -> Result<(), Error> {
         let mut at_start = Vec::new();
-        self.past.state(after, &mut |state, _| {
+        self.past.state(after, &mut |state, _, _| {
             at_start = keys.iter().map(|wanted| state.get(wanted.key).map(owned)).collect()
         })?;
         let up_to = keys.iter().map(|wanted| wanted.last).fold(after, Index::max);
@@ -167,12 +167,15 @@ impl Queries {
             .flat_map(|(position, span)| [(span.after, position, false), (span.up_to, position, true)]);
         for (revision, position, is_after) in BTreeSet::from_iter(sides) {
             let now = self.now;
-            self.past.state(revision, &mut |state, log_time| {
+            self.past.state(revision, &mut |state, log_time, downtime_ms| {
                 for KeyDifference { key, before, after, .. } in found[position].values_mut() {
                     let side = if is_after { after } else { before };
-                    side.value = state
-                        .found(key)
-                        .map(|found| (owned(found.versioned), reported(found.ends, now.unwrap_or(log_time))));
+                    side.value = state.found(key).map(|found| {
+                        (
+                            owned(found.versioned),
+                            reported(found.ends, now.unwrap_or(log_time).with_downtime(downtime_ms)),
+                        )
+                    });
                     side.since = side.value.as_ref().map_or(side.since, |(entry, _)| entry.revision);
                 }
             })?;
@@ -199,12 +202,14 @@ impl BackupReader for Queries {
     }
 
     fn keys(&mut self, at: Index, from: &[u8], to: &[u8], visit: &mut VisitKey<'_>) -> Result<(), BackupError> {
-        self.past.state(at, &mut |state, log_time| {
+        self.past.state(at, &mut |state, log_time, downtime_ms| {
             let mut keys = state
                 .range(from, None)
                 .with_expiry()
                 .take_while(|(item, _)| upper_bound(to).is_none_or(|to| item.key < to));
-            let _ = keys.all(|(item, expiry)| visit(item.key, owned(item.versioned), reported(expiry, log_time)));
+            let _ = keys.all(|(item, expiry)| {
+                visit(item.key, owned(item.versioned), reported(expiry, log_time.with_downtime(downtime_ms)))
+            });
         })?;
         Ok(())
     }
@@ -286,8 +291,8 @@ impl BackupReader for Queries {
 }
 
 /// A key's expiry as a node reports it, which is without the name that a lease of etcd has.
-fn reported(ends: Expiry, log_time: LogTime) -> KeyExpiry {
-    expiry_at(ends.lease().map_or(ends, Expiry::With), log_time)
+fn reported(ends: Expiry, key_time: LogTime) -> KeyExpiry {
+    expiry_at(ends.lease().map_or(ends, Expiry::With), key_time)
 }
 
 fn owned(Versioned { value, revision, create_revision, version }: Versioned<'_>) -> Entry {

@@ -114,5 +114,5 @@ impl DataDirectory {
 
 /// Whether the file with this name is about one disk id, and must not outlast it.
 pub(super) fn belongs_to_disk_id(name: &Path) -> bool {
-    is_node_file(name) || name == Path::new(start_history::NAME)
+    is_node_file(name) || [start_history::NAME, engine::node::clock_record::NAME].map(Path::new).contains(&name)
 }

@@ -4,6 +4,7 @@
 
 pub mod arena;
 mod backup_files;
+pub mod clock_record;
 pub mod dial;
 pub mod download;
 pub mod enrolment;

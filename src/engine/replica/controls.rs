@@ -7,7 +7,9 @@ use protocol::pair::Witness;
 use protocol::{EntryId, LogTime, NodeId};
 
 use super::apply::Digests;
-use super::{Change, FrozenLeader, LastCopy, Local, NotChanged, Phase, ProcessMemory, ReadsBy, Replica, Retention};
+use super::{
+    Change, ClockRecord, FrozenLeader, LastCopy, Local, NotChanged, Phase, ProcessMemory, ReadsBy, Replica, Retention,
+};
 
 impl Replica {
     /// Sets the wall clock, once per batch. Log time uses the wall clock only for a cluster's first entry (C-25).
@@ -128,6 +130,17 @@ impl Replica {
     pub fn serve_etcd(&mut self) {
         self.local.trimming.want_history();
         self.local.chores.note_change();
+    }
+
+    /// Makes the TTLs of the cluster's keys count outages, as this node's Redis port needs (C-366). Call this before
+    /// any peer connects.
+    pub fn count_outages(&mut self) {
+        self.local.rules.count_outages();
+    }
+
+    /// Takes the record that an earlier process or a restore has stored.
+    pub fn set_clock_record(&mut self, record: Option<ClockRecord>) {
+        self.local.rules.set_clock_record(record);
     }
 
     pub fn set_process_memory(&mut self, process: ProcessMemory) {

@@ -139,6 +139,7 @@ impl Local {
             Control::Start(report) => stale_disks::start_reported(from, report, raft, formation, published, effects),
             Control::Memory(report) => self.memory.reported(from, report, formation),
             Control::Disk(report) => self.disks.reported(now, from, report, effects),
+            Control::Clock(report) => self.rules.clock_reported(now, from, report, effects),
             // A node without a cluster is in no pair, and a member has routed the report elsewhere.
             Control::Pair(_) => {}
             Control::Member(message) if message.cluster != formation.cluster() => published.count_refused_message(),
@@ -152,7 +153,7 @@ impl Local {
         self.formation.admit(hello).inspect_err(|_| self.effects.disconnect.push(hello.node))?;
         self.formation.connected(now, hello);
         self.memory.connected();
-        self.rules.clock_mut().want_offset_logged();
+        self.rules.connected(now, hello, &mut self.effects);
         self.names_changed = true;
         self.disks.connected(hello.node, &mut self.effects);
         Ok(())

@@ -64,10 +64,10 @@ pub(crate) use formation::{is_known_by_url, lacks_start};
 pub use history::Retention;
 pub use interface::{
     awaits_promotion, is_listed_as_learner, peer_addresses, BucketAction, BucketAnswer, BucketObject, BucketRequest,
-    Called, Change, Completion, ConditionChange, ConnectionId, Control, Credential, Effect, Effects, Enrolment,
-    EpochState, FetchSnapshot, FrozenLeader, Holder, InitialFlags, Input, Intent, Mark, MemberChange, NotChanged,
-    NotLed, NotTaken, PairCondition, PeerMessage, RecentChanges, Recovered, ReplyTo, Request, Seen, Settings,
-    SnapshotFile, SpaceLimits, Stop, TakeSnapshot, Token, WriteResult,
+    Called, Change, ClockRecord, Completion, ConditionChange, ConnectionId, Control, Credential, Effect, Effects,
+    Enrolment, EpochState, FetchSnapshot, FrozenLeader, Holder, InitialFlags, Input, Intent, Mark, MemberChange,
+    NotChanged, NotLed, NotTaken, PairCondition, PeerMessage, RecentChanges, Recovered, ReplyTo, Request, Seen,
+    Settings, SnapshotFile, SpaceLimits, Stop, TakeSnapshot, Token, WriteResult,
 };
 pub use membership::changed;
 pub use memory::ProcessMemory;

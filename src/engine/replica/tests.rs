@@ -23,6 +23,7 @@ use crate::limits::VIEW_IDLE_MS;
 mod changes;
 mod chores;
 mod disk_probes;
+mod downtime;
 mod expiry;
 mod freeze;
 mod late_renewals;
@@ -239,7 +240,7 @@ impl Rig {
             Effect::FetchSnapshot(fetch) => self.fetches.push((node, fetch)),
             Effect::Bucket(request) => self.bucket_requests.push((node, request)),
             // The rig has no files, and each test opens and closes the connections itself.
-            Effect::ReadLog(_) | Effect::Seen(_) | Effect::Enrolment(_) => {}
+            Effect::ReadLog(_) | Effect::Seen(_) | Effect::Clock(_) | Effect::Enrolment(_) => {}
             Effect::Members(_) | Effect::Disconnect(_) => {}
         }
     }

@@ -325,15 +325,15 @@ impl Service {
             }
             ReadKind::Permit => respond(tag, Response::Permit),
             ReadKind::Get(key) | ReadKind::Expiry(key) => {
-                let (found, log_time) = (pinned.found(key), || self.published.log_time(self.now));
-                if read.removes_overdue && is_overdue(found, log_time) {
+                let (found, key_time) = (pinned.found(key), || self.published.key_time(self.now));
+                if read.removes_overdue && is_overdue(found, key_time) {
                     let key = key.clone();
                     return self.await_removal(read, [key]);
                 }
                 if let ReadKind::Expiry(_) = read.kind {
                     respond(
                         tag,
-                        Response::Expiry { found: found.map(|found| expiry_at(found.ends, log_time())), revision },
+                        Response::Expiry { found: found.map(|found| expiry_at(found.ends, key_time())), revision },
                     );
                 } else {
                     let receipt = &self.receipt_of(self.reply_to(read.connection, tag));
@@ -349,9 +349,9 @@ impl Service {
             ReadKind::History => respond(tag, Response::History { status: self.history_status(pinned), revision }),
             ReadKind::Transaction(pending) => {
                 let keys = pending.command().accesses().filter(|access| access.to.is_none()).map(|access| access.key);
-                let log_time = || self.published.log_time(self.now);
+                let key_time = || self.published.key_time(self.now);
                 let may_wait = read.removes_overdue && pending.view.is_none();
-                let overdue = keys.filter(|key| may_wait && is_overdue(pinned.found(key), log_time));
+                let overdue = keys.filter(|key| may_wait && is_overdue(pinned.found(key), key_time));
                 let overdue: Vec<Bytes> = overdue.map(Bytes::copy_from_slice).collect();
                 if !overdue.is_empty() {
                     return self.await_removal(read, overdue);

@@ -197,6 +197,7 @@ fn check_command(command: &Command<'_>, write: &Write<'_>) -> Result<(), Refusal
         (_, true, false) => "a write of a session needs a sequence",
         (
             RemoveEnded
+            | CountDowntime { .. }
             | Program(_)
             | DatedProgram(_)
             | History(HistoryAction::Trim(_))

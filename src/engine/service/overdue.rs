@@ -48,10 +48,10 @@ impl Overdue {
     }
 }
 
-/// Whether the key's time to live has passed at `log_time`.
+/// Whether the key's time to live has passed at `key_time`.
 #[inline]
-pub fn is_overdue(found: Option<Found<'_>>, log_time: impl FnOnce() -> LogTime) -> bool {
-    matches!(found, Some(Found { ends: Expiry::At(time), .. }) if time <= log_time())
+pub fn is_overdue(found: Option<Found<'_>>, key_time: impl FnOnce() -> LogTime) -> bool {
+    matches!(found, Some(Found { ends: Expiry::At(time), .. }) if time <= key_time())
 }
 
 impl Service {

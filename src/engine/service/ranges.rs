@@ -54,7 +54,7 @@ pub(super) struct PendingScan {
     keys_only: bool,
     count_only: bool,
     /// The log time from which times to live are counted, if the scan asks for them.
-    log_time: Option<LogTime>,
+    key_time: Option<LogTime>,
 }
 
 /// A page that is being filled.
@@ -124,7 +124,7 @@ impl PendingScan {
     pub(super) fn new(
         scan: &Scan<'_>,
         revision: Option<Index>,
-        log_time: Option<LogTime>,
+        key_time: Option<LogTime>,
         ends_at_limit: bool,
         mut keep: impl FnMut(&[u8]) -> Bytes,
     ) -> PendingScan {
@@ -138,7 +138,7 @@ impl PendingScan {
             ends_at_limit,
             keys_only,
             count_only,
-            log_time,
+            key_time,
         }
     }
 }
@@ -165,8 +165,8 @@ impl<'a> PageBuilder<'a> {
         if self.bytes > limits::PAGE_BYTES_MAX && self.count > 0 {
             return false;
         }
-        if let Some(log_time) = scan.log_time.filter(|_| ends != Expiry::Never) {
-            self.expiries.push((self.items.len() as u32, expiry_at(ends, log_time)));
+        if let Some(key_time) = scan.key_time.filter(|_| ends != Expiry::Never) {
+            self.expiries.push((self.items.len() as u32, expiry_at(ends, key_time)));
             self.bytes += size_of::<(u32, KeyExpiry)>();
         }
         self.items.push(item);

@@ -450,9 +450,9 @@ impl Call<'_, '_> {
     pub(super) fn without_overdue_keys(&mut self) -> Done {
         let call = self.service_call();
         let Context { service, pinned, connection, .. } = self.turn;
-        let log_time = service.published().log_time(service.now());
+        let key_time = service.published().key_time(service.now());
         let keys = self.scratch.program.instructions().map(|one| one.key);
-        let mut overdue = keys.filter(|key| is_overdue(pinned.found(key), || log_time)).peekable();
+        let mut overdue = keys.filter(|key| is_overdue(pinned.found(key), || key_time)).peekable();
         if self.client.has_awaited_removal || overdue.peek().is_none() {
             return Ok(());
         }
@@ -484,14 +484,14 @@ impl Call<'_, '_> {
     fn write_found(&mut self, shape: &Shape) -> Done {
         let Context { service, pinned, out, affordable_len, .. } = self.turn;
         let program = &self.scratch.program;
-        let log_time = service.published().log_time(service.now());
+        let key_time = service.published().key_time(service.now());
         let (mut bytes, mut has_overdue, before) = (0, false, out.len());
         let bytes_max = affordable_len.saturating_sub(before).min(redis::REPLY_BYTES_MAX);
         let mut results = program.instructions().map_while(|Instruction { key, op, .. }| {
             let (Op::Get(wanted), found) = (op, pinned.found(key)) else { return None };
-            has_overdue |= is_overdue(found, || log_time);
+            has_overdue |= is_overdue(found, || key_time);
             bytes += found.filter(|_| wanted == Property::Value).map_or(0, |found| found.versioned.value.len());
-            (bytes <= bytes_max).then(|| kv::property(wanted, found, log_time))
+            (bytes <= bytes_max).then(|| kv::property(wanted, found, key_time))
         });
         shape.write(&mut results, &mut Writer::new(out, self.client.choices.version));
         if bytes > bytes_max {

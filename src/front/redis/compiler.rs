@@ -133,10 +133,10 @@ impl<'c> Compiler<'c> {
         }
     }
 
-    /// Returns Unix time minus log time (the clock that timestamps log entries), in milliseconds. See [`current_offset`].
+    /// Returns Unix time minus key time (the clock in which keys have their deadlines), in milliseconds. See [`current_offset`].
     pub(super) fn clock_offset(&self) -> i64 {
         let estimate = (self.wall_clock)().wrapping_sub(self.published.log_time(self.now).0).cast_signed();
-        current_offset(self.published.clock_offset(), estimate)
+        current_offset(self.published.clock_offset(), estimate).saturating_sub_unsigned(self.published.downtime_ms())
     }
 
     /// Like [`Compiler::time`], but rejects an argument that is not positive.

@@ -91,7 +91,7 @@ pub(super) fn ttl(program: &mut Compiler<'_>, key: Arguments<'_>, unit: Unit) ->
     let ms = if matches!(unit, Unit::Seconds | Unit::UnixSeconds) { 1000 } else { 1 };
     match unit {
         Unit::Seconds | Unit::Millis => read_property(program, key, Property::TimeLeft, Shape::TimeLeft { unit: ms }),
-        // Only a `Property::Value` result includes the key's deadline in log time.
+        // Only a `Property::Value` result includes the key's deadline in key time.
         Unit::UnixSeconds | Unit::UnixMillis => {
             let offset = program.clock_offset();
             read_property(program, key, Property::Value, Shape::Deadline { offset, unit: ms })

@@ -45,6 +45,7 @@ pub struct Builder {
     changed: ChangedNodes,
     is_consistent: bool,
     level: u32,
+    downtime_ms: u64,
     agreed: Option<Bounds>,
 }
 
@@ -60,6 +61,7 @@ pub struct Built {
     log: ChangeLog,
     is_consistent: bool,
     pub(crate) level: u32,
+    pub(crate) downtime_ms: u64,
     /// The bounds in the snapshot, if the list has less history than that (C-99).
     pub(crate) agreed: Option<Bounds>,
 }
@@ -100,6 +102,7 @@ impl Builder {
             changed: ChangedNodes::default(),
             is_consistent: true,
             level: features.level,
+            downtime_ms: features.downtime_ms,
             agreed: None,
         }
     }
@@ -213,7 +216,7 @@ impl Builder {
         self.log.publish();
         let own = mem::replace(&mut self.own, Unpublished(None));
         own.as_ref().list().publish(applied.0);
-        let Builder { keys, digest, is_consistent, level, agreed, .. } = self;
+        let Builder { keys, digest, is_consistent, level, downtime_ms, agreed, .. } = self;
         Built {
             own,
             fingers: mem::take(&mut self.fingers),
@@ -225,6 +228,7 @@ impl Builder {
             log: mem::take(&mut self.log),
             is_consistent,
             level,
+            downtime_ms,
             agreed,
         }
     }

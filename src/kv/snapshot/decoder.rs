@@ -215,6 +215,7 @@ impl Decoder {
                 _ => LARGE_LEVEL,
             },
             history: None,
+            downtime_ms: 0,
         };
         let header = Header { features: self.features, ..read_header(fixed, identity, configuration)? };
         self.position = header.position;
@@ -254,6 +255,9 @@ impl Decoder {
         let mut auth_revision = None;
         if self.features.level >= TOKEN_TTL_LEVEL {
             auth_revision = Some(Index(body.try_get_u64_le().map_err(|_| Reason::Field("auth revision"))?));
+        }
+        if self.features.level >= protocol::downtime::DOWNTIME_LEVEL {
+            self.features.downtime_ms = body.try_get_u64_le().map_err(|_| Reason::Field("downtime"))?;
         }
         let table = UserTable::decode(body).ok().filter(|table| count == 1 && table.revision <= self.position.id.index);
         let users = table.and_then(|table| match table.revision {

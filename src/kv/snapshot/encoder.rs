@@ -85,6 +85,9 @@ impl Encoder {
                 if header.features.level >= protocol::users::TOKEN_TTL_LEVEL {
                     out.put_u64_le(header.users.auth_revision().0);
                 }
+                if header.features.level >= protocol::downtime::DOWNTIME_LEVEL {
+                    out.put_u64_le(header.features.downtime_ms);
+                }
                 table.encode(out);
             });
         }

@@ -40,13 +40,13 @@
 //! | offset | size | item, keys strictly ascending over all blocks |
 //! |---|---|---|
 //! | 0 | 4 | bytes of the key |
-//! | 4 | 4 | bytes of the value; from version 3, the two highest bits are the expiry: 0 never, 1 at a log time, 2 with a lease, 3 with a named lease (version 5) |
+//! | 4 | 4 | bytes of the value; from version 3, the two highest bits are the expiry: 0 never, 1 at a key time, 2 with a lease, 3 with a named lease (version 5) |
 //! | 8 | 8 | revision |
 //! | 16 | 8 | create revision |
 //! | 24 | 8 | version, from 1 |
 //! | 32 | k | key |
 //! | 32 + k | v | value |
-//! | 32 + k + v | 8 | from version 3, if the key expires: log time or lease id |
+//! | 32 + k + v | 8 | from version 3, if the key expires: key time or lease id |
 //! | 40 + k + v | 8 | with a named lease: its name |
 //!
 //! | offset | size | from version 5, the bounds of the history, which precede the users in their block; all 0 if history is off |
@@ -58,7 +58,8 @@
 //! | 16 | 8 | revision at which history was turned on |
 //!
 //! The login tokens follow the bounds. From version 6, the feature level of the state (4 bytes) and the roles
-//! ([`protocol::roles::Role::encode_list`]) follow the tokens. From feature level 8, the auth revision (8) comes next.
+//! ([`protocol::roles::Role::encode_list`]) follow the tokens. From feature level 8, the auth revision (8) comes next,
+//! and from level 11 the downtime in milliseconds (8).
 //!
 //! | offset | size | change, in the order in which the changes were made |
 //! |---|---|---|

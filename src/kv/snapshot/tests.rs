@@ -418,7 +418,7 @@ fn a_snapshot_of_level_8_keeps_the_auth_revision_c92() {
     for (index, action) in [(1, UserAction::Add(None)), (2, UserAction::AddTokenWithTtl(&[1; 32], 500))] {
         store.execute(Index(index), Origin::default(), &Command::ChangeUsers(UserChange { name: "app", action }));
     }
-    let features = crate::Features { has_expiry: true, level: 8, history: None };
+    let features = crate::Features { has_expiry: true, level: 8, ..Default::default() };
     let header = Header { features, users: store.users().clone(), ..header() };
     let mut bytes = Vec::new();
     Encoder::begin(&header, &mut bytes).finish(&mut bytes);
@@ -430,16 +430,25 @@ fn a_snapshot_of_level_8_keeps_the_auth_revision_c92() {
 #[test]
 fn the_level_of_the_state_decides_between_versions_5_and_6_c36() {
     for (level, version) in [(6, 5), (7, 6)] {
-        let header = Header { features: crate::Features { has_expiry: true, level, history: None }, ..header() };
+        let header = Header { features: crate::Features { has_expiry: true, level, ..Default::default() }, ..header() };
         let mut bytes = Vec::new();
         Encoder::begin(&header, &mut bytes).finish(&mut bytes);
         assert_eq!((bytes[8], decode(&bytes).expect("it is whole").header), (version, header));
     }
 }
 
+#[test]
+fn the_downtime_is_stored_from_its_level_on_c366() {
+    let mut header = of_level(protocol::downtime::DOWNTIME_LEVEL);
+    header.features.downtime_ms = 9_000;
+    let mut bytes = Vec::new();
+    Encoder::begin(&header, &mut bytes).finish(&mut bytes);
+    assert_eq!(decode(&bytes).expect("it is whole").header, header);
+}
+
 fn of_level(level: u32) -> Header {
     let history = Some(crate::Bounds { compacted: Index(5), enabled_at: Index(1), ..Default::default() });
-    Header { features: Features { level, has_expiry: true, history }, ..header() }
+    Header { features: Features { level, has_expiry: true, history, downtime_ms: 0 }, ..header() }
 }
 
 /// Returns the lengths of the two values of each change, which must consist of the bytes 7 and 6.

@@ -98,6 +98,11 @@ impl Store {
         !self.stamps.is_on && self.level >= STAMPS_LEVEL && self.history_bounds().is_some()
     }
 
+    /// The leader's wall clock minus log time in milliseconds, as the applied entries have last logged it.
+    pub fn clock_offset(&self) -> Option<i64> {
+        self.stamps.offset
+    }
+
     /// The last time that the history has recorded, in seconds since 1970.
     pub fn last_time(&self) -> Option<u64> {
         self.stamps.reading().map(u64::from)

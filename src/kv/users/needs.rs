@@ -38,7 +38,7 @@ impl Users {
             // The session in the header is checked for every command.
             Command::CloseSession | Command::KeepAlive => true,
             // The leader proposes these itself, and has already checked who may renew each lease.
-            Command::RemoveEnded | Command::KeepLeases(_) => true,
+            Command::RemoveEnded | Command::CountDowntime { .. } | Command::KeepLeases(_) => true,
             _ => self.is_admin(user),
         }
     }

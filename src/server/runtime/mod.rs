@@ -181,6 +181,10 @@ fn start(mut config: Config, hooks: &Hooks) -> Result<Server, StartError> {
     if config.listen_etcd.is_some() {
         replica.serve_etcd();
     }
+    if config.redis.is_on() {
+        replica.count_outages();
+    }
+    replica.set_clock_record(engine::node::clock_record::read(&disk, &config.data));
     let process = Arc::new(Process::new(config, disk, build(hooks.commit), now, replica.published(), files, found_log));
     // A stored freeze must be in force before the first batch, in which this node could already lead (C-314).
     replica.set_frozen(process.freeze.id().is_some());

@@ -471,6 +471,7 @@ impl RaftLoop {
             Effect::Discarded(state) => self.links.jobs.batch().push(Job::Drop(state)),
             Effect::FetchSnapshot(wanted) => self.fetch(now, wanted),
             Effect::Seen(starts) => self.links.jobs.batch().push(Job::Remember(starts)),
+            Effect::Clock(record) => self.links.jobs.batch().push(Job::StoreClock(record)),
             Effect::Enrolment(record) => self.links.jobs.batch().push(Job::Enrol(record)),
             Effect::Members(members) => self.set_members(now, &members, seen),
             Effect::Bucket(request) => self.process.witness.request(request),

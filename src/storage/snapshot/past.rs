@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use kv::snapshot::{fold, Header, Piece};
-use kv::{upper_bound, Found, Item, KeyChange, Session, Stamps, Versioned};
+use kv::{upper_bound, Found, Item, KeyChange, Session, StampRecord, Stamps, Versioned};
 use protocol::timeline::RevisionAt;
 use protocol::transaction::Expiry;
 use protocol::watch::Happened;
@@ -73,6 +73,11 @@ impl Past {
 }
 
 impl Backup {
+    /// The leader's wall clock minus the file's key time in milliseconds, if the file has the time.
+    pub fn key_time_offset(&self) -> Option<i64> {
+        self.past.stamps.offset()?.checked_sub_unsigned(self.header.features.downtime_ms)
+    }
+
     /// Passes the keys in `from..to` to `visit`, as they were at a revision of [`Backup::past`].
     pub fn keys_at(&self, revision: Index, (from, to): (&[u8], &[u8]), visit: Visit<'_>) -> Result<(), SnapshotError> {
         assert!((self.past.first..=self.past.last).contains(&revision), "the backup has revision {revision}");
@@ -113,18 +118,20 @@ impl Backup {
         loop {
             match reader.next()? {
                 Piece::Sessions(block) => sessions.extend(block),
-                Piece::End(_) => return self.rewind_with(revision, &self.header, sessions.iter(), path),
+                Piece::End(_) => {
+                    return self.rewind_with(revision, (&self.header, self.past.stamps.offset()), sessions.iter(), path)
+                }
                 _ => {}
             }
         }
     }
 
-    /// Like [`Backup::rewind`], with the position, the users and the leases of a later state. The file keeps that
-    /// position, so that a cluster that is restored from it uses no revision again.
+    /// Like [`Backup::rewind`], with the position, the clock's offset, the users and the leases of a later state. The file
+    /// keeps that position, so that a cluster that is restored from it uses no revision again.
     pub fn rewind_with<'s>(
         &self,
         revision: Index,
-        header: &Header,
+        (header, offset): (&Header, Option<i64>),
         sessions: impl Iterator<Item = &'s Session>,
         path: &Path,
     ) -> Result<Rewound, SnapshotError> {
@@ -137,11 +144,12 @@ impl Backup {
         let leases: Vec<Session> = sessions.filter_map(Session::lease_without_results).collect();
         let open: BTreeSet<_> = leases.iter().map(Session::id).collect();
         let lives = |expiry: Expiry| match expiry {
-            Expiry::At(deadline) => deadline > log_time,
+            Expiry::At(deadline) => deadline > header.features.key_time(log_time),
             _ => expiry.lease().is_none_or(|lease| open.contains(&lease)),
         };
         let mut rewound = Rewound { revision, ended_keys: 0 };
         let mut writer = BlockingWriter::create(&self.disk, path, &header)?;
+        writer.stamps(offset.map(StampRecord::Offset).into_iter())?;
         self.keys_at(revision, (&[], &[]), &mut |keys| {
             rewound.ended_keys += keys.iter().filter(|(_, expiry)| !lives(*expiry)).count() as u64;
             writer.items(keys.iter().copied().filter(|(_, expiry)| lives(*expiry))).map(|()| true)

@@ -60,6 +60,9 @@ struct Args {
     /// Give one node a higher leader priority and a lasting trouble, and count the elections.
     #[arg(long, conflicts_with_all = ["beyond", "bad_clocks", "deployments", "increments", "slow", "file_copies", "long_entries"])]
     priorities: bool,
+    /// Stop all nodes for seconds at times, set one wall clock wrong, and let the TTLs of keys count the outages.
+    #[arg(long, conflicts_with_all = ["beyond", "bad_clocks", "deployments", "increments", "slow", "file_copies", "long_entries", "priorities", "pair"])]
+    outages: bool,
     /// Run short seeds of two voters and a witness.
     #[arg(long, conflicts_with_all = ["beyond", "bad_clocks", "deployments", "increments", "slow", "file_copies", "long_entries", "priorities"])]
     pair: bool,
@@ -102,6 +105,7 @@ fn main() -> ExitCode {
         _ if args.file_copies => Profile::file_copies,
         _ if args.long_entries => Profile::long_entries,
         _ if args.priorities => Profile::priorities,
+        _ if args.outages => Profile::outages,
         _ if args.pair => Profile::pair,
         _ if args.slow => Profile::slow,
         _ if args.bad_clocks => Profile::bad_clocks,

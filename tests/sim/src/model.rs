@@ -28,6 +28,8 @@ pub struct Model {
     singles_from: Option<u64>,
     /// The expiry of each existing key that has a TTL or a lease.
     ends: BTreeMap<Vec<u8>, Expiry>,
+    /// The sum of the counted outages, by which the deadlines of keys are ahead of log time.
+    downtime_ms: u64,
     /// The encoded step results of each transaction, by revision.
     results: BTreeMap<u64, Vec<u8>>,
     replies: Vec<Option<Reply>>,
@@ -189,6 +191,10 @@ impl Model {
                 let is_empty = self.all().next().is_none();
                 self.history.change(revision.0, *action, is_empty)
             }
+            Command::CountDowntime { total_ms } => {
+                self.downtime_ms = self.downtime_ms.max(*total_ms);
+                Outcome::Ended
+            }
             Command::RemoveEnded => {
                 self.remove_ended(revision.0, now);
                 Outcome::Ended
@@ -323,7 +329,7 @@ impl Model {
     }
 
     fn expire_if_due(&mut self, revision: u64, now: u64, key: &[u8]) {
-        if matches!(self.ends.get(key), Some(Expiry::At(time)) if time.0 <= now) {
+        if matches!(self.ends.get(key), Some(Expiry::At(time)) if time.0 <= now + self.downtime_ms) {
             self.remove(revision, key.to_vec());
         }
     }
@@ -343,7 +349,7 @@ impl Model {
 
     fn remove_ended(&mut self, revision: u64, now: u64) {
         let due_at = |(key, ends): (&Vec<u8>, &Expiry)| match ends {
-            Expiry::At(time) if time.0 <= now => Some((time.0, key.clone())),
+            Expiry::At(time) if time.0 <= now + self.downtime_ms => Some((time.0, key.clone())),
             _ => None,
         };
         let mut due: Vec<(u64, Vec<u8>)> = self.ends.iter().filter_map(due_at).collect();
@@ -430,7 +436,7 @@ impl Model {
         };
         let after = match step.lasts {
             _ if outcome == Outcome::Removed => Expiry::Never,
-            Ttl::For(ms) => Expiry::At(LogTime(now + ms)),
+            Ttl::For(ms) => Expiry::At(LogTime(now + self.downtime_ms + ms)),
             Ttl::With(session) => Expiry::With(session),
             Ttl::Forever => Expiry::Never,
             _ => before,

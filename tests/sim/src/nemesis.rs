@@ -27,6 +27,7 @@ enum Fault {
     Kill,
     PowerCut,
     AllAtOnce,
+    Outage,
     Partition,
     Heal,
     Pause,
@@ -78,6 +79,9 @@ impl Nemesis {
             (profile.file_copies, Fault::BeginCopy),
             (profile.file_copies, Fault::PutCopiesBack),
             (profile.frozen_leaders, Fault::Freeze),
+            (profile.outages, Fault::Outage),
+            (profile.outages, Fault::Outage),
+            (profile.outages, Fault::Outage),
             (profile.changes, Fault::Change),
             (profile.changes, Fault::Change),
             (profile.changes, Fault::Change),
@@ -173,6 +177,13 @@ impl Nemesis {
                 let power = self.profile.power_cuts;
                 return (0..nodes).map(|node| (node, crash(power, Span::millis(self.random.below(500))))).collect();
             }
+            Fault::Outage => {
+                let least_ms = self.random.between(3_000, 7_000);
+                let mut back_after = || Span::millis(least_ms + self.random.below(500));
+                let crashes =
+                    Vec::from_iter((0..nodes).map(|node| (node, crash(self.profile.power_cuts, back_after()))));
+                return [crashes, self.actions(Fault::ClockJump, node, world)].concat();
+            }
             Fault::Partition => {
                 let blocked = self.blocked(node);
                 let mut actions = Vec::new();
@@ -250,7 +261,8 @@ impl Nemesis {
             }
             Fault::ClockJump => {
                 let hours = self.random.between(0, 48) as i64 - 24;
-                FaultAction::ClockJump { ms: hours * 3_600_000 }
+                let victim = if self.profile.outages { 0 } else { node };
+                return vec![(victim, FaultAction::ClockJump { ms: hours * 3_600_000 })];
             }
         };
         vec![(node, action)]

@@ -187,6 +187,10 @@ impl Node {
         if profile.deploys {
             replica.serve_etcd();
         }
+        if profile.outages {
+            replica.count_outages();
+            replica.set_clock_record(engine::node::clock_record::read(&self.files(), Path::new(DATA)));
+        }
         replica.set_digest_interval(DIGEST_INTERVAL);
         replica.set_history_bytes_max(profile.history_bytes());
         if profile.read_leases {

@@ -435,6 +435,9 @@ impl Oracle {
                 log.entries.insert(index, action);
                 log.times.insert(index, entry.header.log_time.0);
             }
+            if let Some(total_ms) = downtime_of(entry) {
+                log.downtimes.insert(index, total_ms);
+            }
         }
         self.recorder.check(&log);
     }
@@ -470,5 +473,13 @@ fn note_members(changed: &mut Option<Configuration>, admitted: &mut BTreeSet<(u3
         if needed > level.max(1) {
             violated("C-49: all members know what is in the log", u32::MAX, format!("{:?}: {level}", entry.header));
         }
+    }
+}
+
+/// The downtime that the entry sets, if it sets one.
+pub fn downtime_of(entry: &Entry) -> Option<u64> {
+    match (entry.header.kind, protocol::command::Command::decode(&entry.body)) {
+        (EntryKind::Command, Ok(protocol::command::Command::CountDowntime { total_ms })) => Some(total_ms),
+        _ => None,
     }
 }

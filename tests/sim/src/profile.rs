@@ -134,6 +134,8 @@ pub struct Profile {
     pub etcd: bool,
     /// Some writes of the etcd clients are large requests.
     pub large_requests: bool,
+    /// TTLs count outages. All nodes are down for seconds at times, and only the wall clock of node 0 jumps (C-366).
+    pub outages: bool,
     /// Most operations are increments. All writes use sessions, and clients query the outcome of every indeterminate write.
     pub increments: bool,
     /// A deployer takes the place of the clients, and runs the nodes under etcd's flags.
@@ -231,6 +233,28 @@ impl Profile {
             failed_syncs: false,
             full_disks: false,
             turmoil: drawn.turmoil.times(3),
+            ..drawn
+        }
+    }
+
+    /// A profile in which the TTLs of keys count long outages, while one wall clock is wrong (C-366).
+    pub fn outages(seed: u64) -> Self {
+        let drawn = Self::short(seed).without_damage();
+        let nodes = drawn.nodes.max(3);
+        Self {
+            outages: true,
+            ends: true,
+            clock_jumps: true,
+            clients: 3,
+            think: Span::millis(100),
+            nodes,
+            founders: nodes,
+            changes: false,
+            failed_syncs: false,
+            full_disks: false,
+            drift_ppm: drawn.drift_ppm.min(100),
+            fault_every: Span::secs(3),
+            turmoil: Span::secs(60),
             ..drawn
         }
     }
@@ -458,6 +482,7 @@ impl Profile {
             redis: false,
             etcd: false,
             large_requests: false,
+            outages: false,
             increments: false,
             deploys: false,
             favoured: 0,

@@ -41,6 +41,9 @@ pub struct Watch {
     writes: BTreeMap<u32, Time>,
     /// The log time of the last committed entry, and the smallest value of log time minus true time so far, in milliseconds.
     log_time: Option<(LogTime, i64)>,
+    downtime_ms: u64,
+    /// The smallest value of key time minus true time at any committed transaction, in milliseconds.
+    least_key_lead: Option<i64>,
     /// When each uncommitted entry was created, by index and term.
     created: std::collections::BTreeMap<(u64, u64), Span>,
     /// The current millisecond and the number of its first event.
@@ -270,10 +273,14 @@ impl World {
     }
 
     /// Checks that log time never decreases, and that between two entries it never advances more than the fastest clock does (C-25).
-    /// Deadlines are in log time, so the check also shows that nothing expires early.
+    /// The same must hold for key time after any transaction, which may set a deadline (C-366). Nothing then expires early.
     pub fn check_log_time(&mut self, id: u32, from: u64, to: u64) {
         for index in from + 1..=to {
             let header = self.oracle.committed(index).header;
+            if let Some(total_ms) = crate::oracle::downtime_of(self.oracle.committed(index)) {
+                base::mark!("simulation: outage counted");
+                self.watch.downtime_ms = total_ms;
+            }
             let Some(created) = self.watch.created.remove(&(index, header.id.term.0)) else { continue };
             let fastest = created.as_millis() * (1_000_000 + self.profile.drift_ppm) / 1_000_000;
             let (time, lead) = (header.log_time, header.log_time.0.cast_signed() - fastest.cast_signed());
@@ -286,6 +293,21 @@ impl World {
                 violated("C-25: log time goes with time", id, text);
             }
             self.watch.log_time = Some((time, lead.min(least_lead)));
+            let key_lead = lead.saturating_add_unsigned(self.watch.downtime_ms);
+            let least = self.watch.least_key_lead.unwrap_or(key_lead);
+            if key_lead > least + LOG_TIME_SLACK_MS {
+                violated(
+                    "C-366: no key expires early",
+                    id,
+                    format!("key time has gained {} ms at {index}", key_lead - least),
+                );
+            }
+            let command = protocol::command::Command::decode(&self.oracle.committed(index).body);
+            if header.kind == protocol::EntryKind::Command
+                && matches!(command, Ok(protocol::command::Command::Transaction(_)))
+            {
+                self.watch.least_key_lead = Some(least.min(key_lead));
+            }
         }
     }
 }

@@ -136,6 +136,10 @@ impl World {
             Effect::Discarded(state) => drop(state),
             Effect::FetchSnapshot(wanted) => self.fetch_snapshot(id, local, &wanted),
             Effect::Seen(seen) => self.process(id).starts.remember(seen),
+            Effect::Clock(record) => {
+                let files = self.nodes[id as usize].files();
+                let _ = engine::node::clock_record::write(&files, std::path::Path::new(crate::node::DATA), record);
+            }
             Effect::Enrolment(record) => self.bulk_job(id, |bulk| bulk.unstored = Some(record)),
             Effect::Members(members) => {
                 let process = self.process(id);

@@ -48,6 +48,18 @@ fn large_requests_keep_every_guarantee_c260() {
     assert!(seeds.filter(has_large_write).count() > 0, "no run has executed a large request");
 }
 
+#[test]
+#[cfg(debug_assertions)]
+fn outages_are_counted_and_a_wrong_clock_expires_no_key_early_c366() {
+    let counts_outage = |seed: &u64| {
+        let summary = runs::run(Profile::outages(*seed)).unwrap_or_else(|failure| panic!("{failure:.2000}"));
+        summary.marks.contains_key("simulation: outage counted")
+    };
+    assert!((0..amount(3, 16)).filter(counts_outage).count() > 0, "no run has counted an outage");
+    raftkv_sim::hunt::find(base::sabotage::Bug::OutageByOwnClock, "C-366", (0..100).map(Profile::outages))
+        .expect("a leader's own clock is not enough");
+}
+
 /// Read leases rely on a bound on clock error, but reads confirmed by a heartbeat round do not. When the clocks exceed the bound, the
 /// checks detect the stale read.
 #[test]

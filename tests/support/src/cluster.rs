@@ -225,7 +225,7 @@ impl Node {
                 panic!("a node has fallen behind the log in memory, and this cluster has no files")
             }
             // No node restarts or writes a log, and all stay connected.
-            Effect::Notice(_) | Effect::Warning(_) | Effect::Seen(_) | Effect::Enrolment(_) => {}
+            Effect::Notice(_) | Effect::Warning(_) | Effect::Seen(_) | Effect::Clock(_) | Effect::Enrolment(_) => {}
             Effect::Condition(_) | Effect::Members(_) | Effect::Disconnect(_) | Effect::Bucket(_) => {}
         });
         if !self.is_disk_stalled {

@@ -180,6 +180,7 @@ impl Sample<'static> {
             | Kind::MemoryReport
             | Kind::DiskReport
             | Kind::PairReport
+            | Kind::ClockReport
             | Kind::LogFetch
             | Kind::LogPage => any::<[u64; 4]>().prop_map(move |numbers| Self::Plain(Plain::of(kind, numbers))).boxed(),
         }

@@ -1,6 +1,7 @@
 //! Samples of the frames that have neither an envelope nor a request header, and are all fields.
 
 use raftkv_protocol::disk::DiskReport;
+use raftkv_protocol::downtime::{ClockReport, Estimate};
 use raftkv_protocol::format::Start;
 use raftkv_protocol::log_fetch::{LogFetch, LogPage};
 use raftkv_protocol::member_calls::MemberMessage;
@@ -17,6 +18,7 @@ pub enum Plain<'a> {
     Memory(MemoryReport),
     Disk(DiskReport),
     Pair(PairReport),
+    Clock(ClockReport),
     LogFetch(LogFetch<'a>),
     LogPage(LogPage),
 }
@@ -29,6 +31,7 @@ impl<'a> Plain<'a> {
             Self::Memory(report) => report.encode(out),
             Self::Disk(report) => report.encode(out),
             Self::Pair(report) => report.encode(out),
+            Self::Clock(report) => report.encode(out),
             Self::LogFetch(fetch) => fetch.encode(out),
             Self::LogPage(page) => page.encode(out),
         }
@@ -42,6 +45,7 @@ impl<'a> Plain<'a> {
             Kind::MemoryReport => MemoryReport::decode(frame).map(Self::Memory),
             Kind::DiskReport => DiskReport::decode(frame).map(Self::Disk),
             Kind::PairReport => PairReport::decode(frame).map(Self::Pair),
+            Kind::ClockReport => ClockReport::decode(frame).map(Self::Clock),
             Kind::LogFetch => LogFetch::decode(frame).map(Self::LogFetch),
             Kind::LogPage => LogPage::decode(frame).map(Self::LogPage),
             _ => return None,
@@ -74,6 +78,10 @@ impl Plain<'static> {
             Kind::PairReport => {
                 let last = EntryId { term: Term(a), index: Index(b) };
                 Self::Pair(PairReport { last, priority: c as u8, is_hung: is_odd, ..PairReport::default() })
+            }
+            Kind::ClockReport => {
+                let estimate = Estimate { key_time: raftkv_protocol::LogTime(a), logged_offset: b.cast_signed() };
+                Self::Clock(ClockReport { is_request: is_odd, estimate: (c % 2 == 1).then_some(estimate) })
             }
             Kind::LogFetch => Self::LogFetch(LogFetch {
                 after: Index(a),

@@ -11,7 +11,7 @@ use base::time::Time;
 use bytes::Bytes;
 use kv::limits::CLOCK_JUMP_SECONDS_MIN;
 use protocol::command::Command;
-use protocol::{Entry, EntryHeader, LogTime, Sequence, Term};
+use protocol::{Entry, EntryHeader, EntryId, LogTime, Sequence, Term};
 use raft::Proposal;
 
 use super::Appender;
@@ -24,6 +24,8 @@ pub struct Clock {
     reading: (LogTime, Time),
     /// The offset of the newest applied entry that has one.
     applied: Option<i64>,
+    /// The id and the log time of that entry, until they are taken.
+    logged: Option<(EntryId, LogTime)>,
     /// The newest offset that this node has appended as the leader of this term.
     appended: Option<(Term, i64)>,
     /// A member may have lost the offset, so the leader should log it again.
@@ -49,7 +51,14 @@ impl Clock {
     pub fn note_applied(&mut self, header: &EntryHeader) {
         if header.sequence != Sequence(0) {
             self.applied = Some(header.sequence.0.wrapping_sub(header.log_time.0).cast_signed());
+            self.logged = Some((header.id, header.log_time));
         }
+    }
+
+    /// Returns the last entry with the time that was applied since the previous call.
+    #[inline]
+    pub(super) fn take_logged(&mut self) -> Option<(EntryId, LogTime)> {
+        self.logged.take()
     }
 
     /// Leader only: records that an entry with this Unix time was appended.
@@ -101,7 +110,8 @@ impl Appender<'_> {
         let Some(log_time) = self.raft.log_time(now) else { return true };
         // The log may end with an earlier leader's offset that is not applied yet, so each leader logs its own.
         let is_right = self.rules.clock.adopted_in == Some(term)
-            && self.rules.clock.by_logged_offset(now, term, log_time).is_some();
+            && self.rules.clock.by_logged_offset(now, term, log_time).is_some()
+            && !self.has_open_outage(now);
         if !is_right {
             if !self.append_time_entry(now) {
                 return false;

@@ -34,6 +34,10 @@ impl Default for ExpirySchedule {
 }
 
 impl ExpirySchedule {
+    pub(super) fn note_appended(&mut self, id: EntryId) {
+        self.last = [Some(id), self.last[0]];
+    }
+
     /// How long the log may stay without an entry after the one at `last`. The result can grow after the first second,
     /// because the leases are examined only then, which a busy leader never gets to.
     fn silence_ms(&mut self, store: &Store, last: LogTime, log_time: LogTime) -> u64 {
@@ -59,8 +63,7 @@ impl Appender<'_> {
         let of_tokens = Some(self.store.users().tokens_expiry()).filter(|expiry| *expiry > self.raft.last_log_time());
         let Some(end) = self.store.next_expiry().into_iter().chain(of_tokens).min() else { return false };
         let Some(log_time) = self.raft.log_time(now) else { return false };
-        let is_in_flight = |id: &EntryId| id.term == self.raft.term() && id.index > self.store.applied();
-        let may_append = match self.rules.expiry.last.map(|id| id.filter(is_in_flight)) {
+        let may_append = match self.rules.expiry.last.map(|id| id.filter(|id| self.is_in_flight(*id))) {
             [None, _] => true,
             // A second entry, one sync later, lets the leader apply one entry while its followers apply the other.
             [Some(id), None] => id.index <= self.raft.durable_index() && self.store.has_expiry_backlog(log_time),
@@ -74,7 +77,8 @@ impl Appender<'_> {
         let last = self.raft.last_log_time();
         let silence = self.rules.expiry.silence_ms(self.store, last, log_time);
         let due = Some(LogTime(last.0.saturating_add(silence))).filter(|time| *time < end).unwrap_or(removal);
-        if log_time < due && !self.rules.clock.is_due(now, self.raft.term(), log_time) {
+        let is_time_wanted = self.rules.clock.is_due(now, self.raft.term(), log_time) || self.rules.is_sample_due(now);
+        if log_time < due && !is_time_wanted {
             self.rules.expiry.next = now + Span::millis(due.0 - log_time.0);
             return false;
         }
@@ -88,6 +92,11 @@ impl Appender<'_> {
     /// Leader only: appends an entry that logs the time and removes expired keys and leases. Returns false if that is
     /// not possible now.
     pub fn append_time_entry(&mut self, now: Time) -> bool {
+        !self.has_open_outage(now) && self.append_time_entry_at_once(now)
+    }
+
+    /// Like [`Appender::append_time_entry`], but ends an outage without counting it.
+    pub(super) fn append_time_entry_at_once(&mut self, now: Time) -> bool {
         let command = Command::RemoveEnded;
         if !self.ensure_base_level(now) {
             return false;
@@ -99,8 +108,17 @@ impl Appender<'_> {
         let proposal = Proposal { sequence: Sequence(unix_ms), ..Proposal::own(EntryKind::Command, body) };
         let Ok(id) = self.raft.propose(now, proposal) else { return false };
         self.rules.clock.note_appended(id.term, log_time, unix_ms);
-        self.rules.expiry.last = [Some(id), self.rules.expiry.last[0]];
+        self.rules.expiry.note_appended(id);
         true
+    }
+
+    /// Leader only: whether an entry with the time or the downtime has yet to be applied.
+    pub(super) fn has_time_entry_in_flight(&self) -> bool {
+        self.rules.expiry.last[0].is_some_and(|id| self.is_in_flight(id))
+    }
+
+    fn is_in_flight(&self, id: EntryId) -> bool {
+        id.term == self.raft.term() && id.index > self.store.applied()
     }
 }
 
@@ -126,7 +144,7 @@ fn allowed_silence_ms(store: &Store, last: LogTime) -> u64 {
 
 impl LogRules {
     pub fn next_deadline(&self) -> Time {
-        self.expiry.next
+        self.expiry.next.min(self.end_of_survey())
     }
 
     /// Leader: whether the last entry that logs the time has yet to reach this node's disk.

@@ -3,11 +3,9 @@
 use base::sabotage;
 use base::time::Time;
 use protocol::configuration::Configuration;
-use protocol::{BASE_LEVEL, FEATURE_LEVEL, PEER_LEVEL_MIN};
+use protocol::BASE_LEVEL;
 
 use super::Appender;
-
-const _: () = assert!(PEER_LEVEL_MIN == FEATURE_LEVEL, "a level may rise only if every member supports it");
 
 impl Appender<'_> {
     /// Leader only: ensures that the log records the level that the cluster has without any request. Returns false if
@@ -17,8 +15,9 @@ impl Appender<'_> {
         self.ensure_level(now, BASE_LEVEL)
     }
 
-    /// Like [`Appender::ensure_base_level`], for a level that [`Appender::is_held_below`] allows. The entry need not be
-    /// committed, because every node reads it before any later entry.
+    /// Like [`Appender::ensure_base_level`], for a level that [`Appender::is_held_below`] allows. Above
+    /// [`protocol::PEER_LEVEL_MIN`], all members must be known to support it. The entry need not be committed,
+    /// because every node reads it before any later entry.
     pub fn ensure_level(&mut self, now: Time, level: u32) -> bool {
         // The log of a restored cluster begins at level 0, whatever its state needs.
         let level = level.max(self.store.level());

@@ -6,6 +6,7 @@
 //! Invariant: the entry with the time that this leader has appended last is in its log.
 
 mod clock;
+mod downtime;
 mod expiry;
 mod feature_level;
 mod freeze;
@@ -14,6 +15,7 @@ use kv::Store;
 use raft::Raft;
 
 use self::clock::Clock;
+use self::downtime::Downtime;
 use self::expiry::ExpirySchedule;
 use super::formation::Formation;
 
@@ -25,6 +27,7 @@ pub struct LogRules {
     /// The operator has forbidden the feature levels above the base (`cluster-level = hold`).
     is_level_held: bool,
     clock: Clock,
+    downtime: Downtime,
     expiry: ExpirySchedule,
 }
 

@@ -38,6 +38,9 @@ impl Formation {
         let own_address = || self.own().map(|own| own.peer_address.clone()).unwrap_or_default();
         Err(match (ours != ClusterId(0), theirs != ClusterId(0)) {
             _ if feature_level < PEER_LEVEL_MIN => Refusal::OldVersion(node),
+            _ if feature_level < self.configuration.level => {
+                Refusal::LacksLevel { node, level: self.configuration.level }
+            }
             _ if !self.has_id() => Refusal::NoId { node, address: own_address() },
             (true, true) if theirs != ours => Refusal::OtherCluster { node, theirs, own, ours },
             (true, false) if is_by_url && !is_member && !is_removed && !self.has_place(node, &peer.address) => {

@@ -431,6 +431,12 @@ impl Formation {
         (hello.incarnation == member.incarnation).then_some(hello.life.starts)
     }
 
+    /// The highest feature level that the member supports, if it is connected with exactly this disk id.
+    pub(super) fn level_of(&self, member: &Member) -> Option<u32> {
+        let hello = &self.links.get(&member.id)?.hello;
+        (hello.incarnation == member.incarnation).then_some(hello.feature_level)
+    }
+
     pub(super) fn is_connected(&self, id: NodeId) -> bool {
         self.links.contains_key(&id)
     }

@@ -68,7 +68,7 @@ impl Formation {
     fn could_admit(&self, hello: &Hello) -> bool {
         self.identity().is_some_and(|identity| [ClusterId(0), identity.cluster].contains(&hello.cluster))
             && hello.node != self.id
-            && hello.feature_level >= protocol::PEER_LEVEL_MIN
+            && hello.feature_level >= protocol::PEER_LEVEL_MIN.max(self.configuration.level)
             && !self.configuration.names(hello.node, hello.incarnation)
             && !self.committed.has_removed(hello.node, hello.incarnation)
             && Caller::of(hello).is_some_and(|caller| !caller.is_restored)

@@ -1,6 +1,7 @@
 //! The messages that replicas send to each other over an admitted connection.
 
 use protocol::disk::DiskReport;
+use protocol::downtime::ClockReport;
 use protocol::member_calls::MemberMessage;
 use protocol::memory::MemoryReport;
 use protocol::message::Envelope;
@@ -33,6 +34,8 @@ pub enum Control {
     Member(MemberMessage),
     /// The sign of life of a member of a pair.
     Pair(PairReport),
+    /// The cluster has a Redis port, and the sender may ask for or give its measure of an outage (C-366).
+    Clock(ClockReport),
 }
 
 impl PeerMessage {
@@ -59,6 +62,7 @@ impl Control {
             Control::Disk(report) => report.encode(out),
             Control::Member(message) => message.encode(out),
             Control::Pair(report) => report.encode(out),
+            Control::Clock(report) => report.encode(out),
         }
     }
 
@@ -71,6 +75,7 @@ impl Control {
             Kind::DiskReport => Some(DiskReport::decode(frame).map(Control::Disk)),
             Kind::MemberMessage => Some(MemberMessage::decode(frame).map(Control::Member)),
             Kind::PairReport => Some(PairReport::decode(frame).map(Control::Pair)),
+            Kind::ClockReport => Some(ClockReport::decode(frame).map(Control::Clock)),
             _ => None,
         }
     }

@@ -24,4 +24,4 @@ pub use outputs::{
 pub use recent_changes::RecentChanges;
 pub use requester::{ConnectionId, ReplyTo};
 pub(super) use requester::{ForwardEnd, ForwardId, Requester};
-pub use settings::{Recovered, Seen, Settings, SnapshotFile};
+pub use settings::{ClockRecord, Recovered, Seen, Settings, SnapshotFile};

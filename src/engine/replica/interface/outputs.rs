@@ -12,7 +12,9 @@ use protocol::reply::{OpenLease, Reason};
 use protocol::request::ViewId;
 use protocol::{Chain, EntryId, Index, NodeId};
 
-use super::{Control, Enrolment, ForwardEnd, PeerMessage, RecentChanges, ReplyTo, Requester, Seen, SnapshotFile};
+use super::{
+    ClockRecord, Control, Enrolment, ForwardEnd, PeerMessage, RecentChanges, ReplyTo, Requester, Seen, SnapshotFile,
+};
 
 /// A request to take a snapshot of the published state.
 #[derive(Clone, Debug)]
@@ -70,6 +72,8 @@ pub struct Effects {
     pub members: Option<Vec<Member>>,
     /// The newest run of each other member (C-38), to be written to the start history. The write need not be immediate.
     pub seen: Option<Vec<Seen>>,
+    /// The node's changed measure of the time, to be stored (C-366). The write need not be immediate.
+    pub clock: Option<ClockRecord>,
     /// The node's changed record, to be stored (C-134). The write need not be immediate, unless `stop` is set.
     pub enrolment: Option<Enrolment>,
     /// Peers whose connections the caller must close, and then report with [`Input::Disconnected`].
@@ -115,6 +119,7 @@ pub enum Effect<'a> {
     Discarded(Box<Restored>),
     FetchSnapshot(FetchSnapshot),
     Seen(Vec<Seen>),
+    Clock(ClockRecord),
     Enrolment(Enrolment),
     Members(Vec<Member>),
     Disconnect(NodeId),
@@ -344,6 +349,7 @@ impl Effects {
             discarded,
             fetch_snapshot,
             seen,
+            clock,
             enrolment,
             members,
             disconnect,
@@ -365,6 +371,7 @@ impl Effects {
         take(discarded, Effect::Discarded, &mut handle);
         take(fetch_snapshot, Effect::FetchSnapshot, &mut handle);
         take(seen, Effect::Seen, &mut handle);
+        take(clock, Effect::Clock, &mut handle);
         take(enrolment, Effect::Enrolment, &mut handle);
         take(members, Effect::Members, &mut handle);
         drain(disconnect, Effect::Disconnect, &mut handle);

@@ -70,6 +70,15 @@ pub struct Seen {
     pub start: Start,
 }
 
+/// What a node keeps across a restart to measure an outage (C-366). Both numbers are milliseconds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ClockRecord {
+    /// See [`protocol::downtime::Estimate::logged_offset`].
+    pub logged_offset: i64,
+    /// This node's wall clock minus key time.
+    pub own_offset: i64,
+}
+
 /// The state recovered from disk at startup.
 #[derive(Clone, Debug)]
 pub struct Recovered {

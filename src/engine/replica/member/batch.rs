@@ -43,6 +43,7 @@ impl Member {
     /// Passes the waiting renewals, writes and reads to Raft.
     fn propose(&mut self, now: Time, local: &mut Local) {
         let mut checks = checks!(self, local);
+        checks.appender.settle_outage(now, &mut local.effects);
         self.writes.renewals().propose(now, &mut checks.appender, &mut self.reads, &mut local.effects);
         self.writes.admit_forwarded(now, &mut checks, &local.published, &mut local.effects);
         // On a leader, the relay's writes join the queue here, and so share the group that follows.
@@ -61,6 +62,7 @@ impl Member {
         if has_committed || local.store.is_unfinished() {
             self.apply_committed(local);
         }
+        local.rules.appender(&mut self.raft, &local.store, &local.formation).keep_estimate(now, &mut local.effects);
         self.writes.renewals().answer_committed(&self.raft, &local.store, &mut local.effects);
         self.writes.settle_growth(&self.raft, &local.store, &local.memory);
         if has_committed {
@@ -95,6 +97,8 @@ impl Member {
         local.finish_batch(now);
         local.effects.more |= has_committed && self.is_plan_due(now, local);
         self.writes.return_credits(&mut local.effects);
+        // A read under the read lease must find the downtime of the applied entries.
+        local.published.set_downtime(local.store.downtime_ms());
         // The io threads must learn of the end of a read lease before this batch's messages leave (C-14).
         let appender = local.rules.appender(&mut self.raft, &local.store, &local.formation);
         local.lease.publish(&local.effects, &appender, &local.published);

@@ -25,6 +25,7 @@ use kv::sessions::SessionCounts;
 use kv::{ChangeCounts, Deadlines};
 use protocol::configuration::Configuration;
 use protocol::disk::{DiskReport, MemberVolume};
+use protocol::downtime::NO_OFFSET;
 use protocol::format::Member;
 use protocol::history::HistoryStatus;
 use protocol::members::{MemberState, Members, Vote, WaitingNode};
@@ -65,6 +66,7 @@ pub struct Published {
     applied_log_time: AtomicU64,
     /// [`NO_OFFSET`] until an entry with an offset is applied.
     clock_offset: AtomicI64,
+    downtime_ms: AtomicU64,
     cluster: AtomicU64,
     refused_messages: AtomicU64,
     /// See [`Published::note_poll`].
@@ -229,8 +231,6 @@ pub enum Standing {
     Leads,
 }
 
-const NO_OFFSET: i64 = i64::MIN;
-
 /// The size of the state machine, and the amount of log since its newest snapshot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct StateSize {
@@ -285,6 +285,7 @@ impl Published {
             log_time_at: AtomicU64::new(now.0),
             applied_log_time: AtomicU64::new(0),
             clock_offset: AtomicI64::new(NO_OFFSET),
+            downtime_ms: AtomicU64::new(0),
             cluster: AtomicU64::new(0),
             refused_messages: AtomicU64::new(0),
             is_polled: AtomicBool::new(false),
@@ -320,6 +321,19 @@ impl Published {
     pub fn log_time(&self, now: Time) -> LogTime {
         let since = now.since(Time(self.log_time_at.load(Ordering::Relaxed)));
         LogTime(self.log_time.load(Ordering::Relaxed).saturating_add(since.as_millis()))
+    }
+
+    /// An estimate of the time in which keys have their deadlines (C-366).
+    pub fn key_time(&self, now: Time) -> LogTime {
+        self.log_time(now).with_downtime(self.downtime_ms())
+    }
+
+    pub fn downtime_ms(&self) -> u64 {
+        self.downtime_ms.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn set_downtime(&self, ms: u64) {
+        self.downtime_ms.store(ms, Ordering::Relaxed);
     }
 
     /// Updates the log time. `leader` is the current log time if this node leads, and `applied` is the time of the last

@@ -15,14 +15,14 @@ impl Rig {
     }
 
     /// Advances time and processes all resulting effects.
-    fn wait(&mut self, span: Span) {
+    pub(super) fn wait(&mut self, span: Span) {
         let until = self.now + span;
         while self.now < until {
             self.pass(Span::millis(50).min(until.since(self.now)));
         }
     }
 
-    fn open_lease(&mut self, request: u64) -> SessionId {
+    pub(super) fn open_lease(&mut self, request: u64) -> SessionId {
         match self.command(0, request, &Command::OpenLease { ttl_ms: 10_000 })[..] {
             [Completion::Write { result: WriteResult::Done(Outcome::LeaseOpened { .. }, index), .. }] => {
                 SessionId(index.0)
@@ -32,7 +32,7 @@ impl Rig {
     }
 
     /// Writes a key with a TTL of `ms` milliseconds.
-    fn write_lasting(&mut self, key: &[u8], ms: u64) {
+    pub(super) fn write_lasting(&mut self, key: &[u8], ms: u64) {
         let mut builder = TransactionBuilder::default();
         let step = Step::change(Operation::Update { key, value: b"v" }).with_ttl(Ttl::For(ms));
         assert!(builder.then(step));

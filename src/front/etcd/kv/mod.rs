@@ -165,8 +165,8 @@ fn wait_for_expiry(
     found: Option<Found<'_>>,
     work: &mut Work,
 ) -> Result<(), Halt> {
-    let log_time = || context.service.published().log_time(context.service.now());
-    if matches!(work.task, Task::Expiring) || is_overdue(found, log_time) {
+    let key_time = || context.service.published().key_time(context.service.now());
+    if matches!(work.task, Task::Expiring) || is_overdue(found, key_time) {
         work.task = Task::Expiring;
         work.operation.result(|| {
             let call = context.call(0);

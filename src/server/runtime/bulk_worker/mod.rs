@@ -14,11 +14,12 @@ use base::exit;
 use base::mailbox::{Receiver, Sender};
 use base::metrics::{Counter, Measure, Metrics};
 use base::time::{Span, Time};
+use engine::node::clock_record;
 use engine::node::pace::LogTotals;
 use engine::node::snapshot_worker::SnapshotWorker;
 use engine::node::start_history::Starts;
 use engine::node::{enrolment, log_reads};
-use engine::replica::{Enrolment, Input, NotTaken, Seen, Stop, TakeSnapshot};
+use engine::replica::{ClockRecord, Enrolment, Input, NotTaken, Seen, Stop, TakeSnapshot};
 use engine::service::Caller;
 use kv::{Restored, Retired};
 use log::warn;
@@ -59,6 +60,8 @@ pub(super) enum Job {
     Drop(Box<Restored>),
     /// Persist the latest known restart of each other member's data directory (C-38).
     Remember(Vec<Seen>),
+    /// Store the record by which the next process measures an outage (C-366).
+    StoreClock(ClockRecord),
     /// Store the record of a node under etcd's flags (C-134).
     Enrol(Enrolment),
     /// Remove the damaged files that were set aside, now that this node is a voter again (C-34).
@@ -222,6 +225,10 @@ impl BulkWorker {
                     Job::Free(state) => snapshots.free(state),
                     Job::Drop(state) => drop(state),
                     Job::Remember(seen) => self.starts.remember(seen),
+                    Job::StoreClock(record) => {
+                        let written = clock_record::write(&self.process.disk, &self.process.config.data, record);
+                        written.unwrap_or_else(|error| log::warn!("keys may expire late after a restart: {error}"));
+                    }
                     Job::Enrol(record) => self.unstored = Some(record),
                     Job::Forget => self.process.directory().forget_damaged(),
                     Job::Hurry => snapshots.writer.hurry(),

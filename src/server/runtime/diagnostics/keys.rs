@@ -129,7 +129,7 @@ impl Keys {
     }
 
     fn page(&mut self, prefix: &[u8], from: &[u8], asker: &mut Asker) -> Result<KeyPage, Refusal> {
-        let (log_time, end) = (self.process.published.log_time(system::now()), prefix_end(prefix));
+        let (key_time, end) = (self.process.published.key_time(system::now()), prefix_end(prefix));
         let (mut page, mut next, mut visits) = (KeyPage::default(), Some(from.to_vec()), 0);
         while page.keys.len() + page.folders.len() < ENTRIES_PER_PAGE && visits < VISITS_PER_PAGE {
             let Some(from) = next.take() else { break };
@@ -141,7 +141,7 @@ impl Keys {
             next = range.rest().map(<[u8]>::to_vec);
             let Some((item, ends)) = first else { continue };
             let Some(name) = folder_of(item.key, prefix.len()) else {
-                page.keys.push(entry(item.key, Found { versioned: item.versioned, ends }, log_time));
+                page.keys.push(entry(item.key, Found { versioned: item.versioned, ends }, key_time));
                 continue;
             };
             let after = prefix_end(name);
@@ -158,11 +158,11 @@ impl Keys {
     }
 
     fn details(&mut self, key: &[u8], from: Index, asker: &mut Asker) -> Result<KeyDetails, Refusal> {
-        let (log_time, pinned) = (self.process.published.log_time(system::now()), self.reader.pin());
+        let (key_time, pinned) = (self.process.published.key_time(system::now()), self.reader.pin());
         asker.check_read(pinned.users(), key, &[key, &[0]].concat())?;
         let found = pinned.found(key);
         let mut details = KeyDetails {
-            current: found.map(|found| entry(key, found, log_time)),
+            current: found.map(|found| entry(key, found, key_time)),
             value: found.map(|found| Text::start_of(found.versioned.value, SHOWN_BYTES)),
             object: found.and_then(|found| object_text(found.versioned.value)),
             history: None,
@@ -215,14 +215,14 @@ fn bound(end: &[u8]) -> Option<&[u8]> {
     Some(end).filter(|end| !end.is_empty())
 }
 
-fn entry(key: &[u8], Found { versioned, ends }: Found<'_>, log_time: LogTime) -> KeyEntry {
+fn entry(key: &[u8], Found { versioned, ends }: Found<'_>, key_time: LogTime) -> KeyEntry {
     KeyEntry {
         key: key.into(),
         value_bytes: versioned.value.len(),
         revision: versioned.revision.0,
         create_revision: versioned.create_revision.0,
         version: versioned.version,
-        left_ms: if let Expiry::At(deadline) = ends { Some(deadline.0.saturating_sub(log_time.0)) } else { None },
+        left_ms: if let Expiry::At(deadline) = ends { Some(deadline.0.saturating_sub(key_time.0)) } else { None },
         lease: ends.lease().map(|lease| lease.0),
     }
 }

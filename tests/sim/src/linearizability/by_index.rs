@@ -23,6 +23,8 @@ pub struct Log {
     pub entries: BTreeMap<u64, Action>,
     /// Maps an index to the log time, in milliseconds, of that entry and later ones. Entries before the first key have log time 0.
     pub times: BTreeMap<u64, u64>,
+    /// Maps an index to the downtime from that entry on, in milliseconds.
+    pub downtimes: BTreeMap<u64, u64>,
 }
 
 /// Checks a history against the log. The error describes the first mismatch.
@@ -199,6 +201,7 @@ pub struct Model {
     renewals: BTreeMap<(u64, Lease), Answer>,
     /// The log time of the entry being executed.
     now: u64,
+    downtime: u64,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -217,8 +220,11 @@ struct Open {
 fn replay(log: &Log) -> (Model, BTreeMap<u64, Answer>) {
     let mut model = Model::default();
     let time = |index: u64| log.times.range(..=index).next_back().map_or(0, |(_, time)| *time);
-    let answers =
-        log.entries.iter().map(|(index, action)| (*index, model.execute(*index, time(*index), action))).collect();
+    let execute = |(index, action): (&u64, &Action)| {
+        model.downtime = log.downtimes.range(..=index).next_back().map_or(0, |(_, downtime)| *downtime);
+        (*index, model.execute(*index, time(*index), action))
+    };
+    let answers = log.entries.iter().map(execute).collect();
     (model, answers)
 }
 
@@ -254,7 +260,8 @@ impl Model {
         self.now = now;
         let named = action.keys();
         let removes = |key: &Key| *action == Action::Expire || named.contains(&key);
-        self.expire_keys(index, |key, ends| matches!(ends, Expiry::At(time) if time <= now) && removes(key));
+        let key_time = now + self.downtime;
+        self.expire_keys(index, |key, ends| matches!(ends, Expiry::At(time) if time <= key_time) && removes(key));
         let done = match action {
             Action::Batch(actions) => {
                 let steps: Vec<Step> = actions.iter().map(Step::plain).collect();
@@ -328,7 +335,7 @@ impl Model {
             _ if value.is_none() => None,
             Ttl::AsBefore => before,
             Ttl::Forever => None,
-            Ttl::For(ms) => Some(Expiry::At(self.now + ms)),
+            Ttl::For(ms) => Some(Expiry::At(self.now + self.downtime + ms)),
             Ttl::With(lease) if self.leases.contains_key(&lease) => Some(Expiry::With(lease)),
             Ttl::With(_) => return Err(Answer::Ended),
         };

@@ -131,6 +131,7 @@ pub fn encode(name: &str, draw: &mut Draw<'_>, number: u64, session: SessionId) 
             "KeepLeases" => Command::KeepLeases(Leases::one(&lease_bytes)),
             "CloseLease" => Command::CloseLease { lease },
             "RemoveEnded" => Command::RemoveEnded,
+            "CountDowntime" => Command::CountDowntime { total_ms: u64::MAX },
             "History" => Command::History(HistoryAction::Compact(revision)),
             "ChangeUsers" => Command::ChangeUsers(UserChange { name: other, action: UserAction::Add(None) }),
             "ChangeAuth" => Command::ChangeAuth(AuthChange::AddRole { role: other }),

@@ -17,7 +17,7 @@ const TTL_BITS: u32 = 12;
 
 pub(super) struct Leases {
     /// The log time of the backup.
-    log_time: LogTime,
+    key_time: LogTime,
     /// The time to live in seconds of each of etcd's leases, by its id.
     seconds: BTreeMap<u64, u64>,
     /// The id in etcd of each open lease.
@@ -30,7 +30,7 @@ pub(super) struct Leases {
 impl Leases {
     pub(super) fn of(store: &Store, log_time: LogTime) -> Leases {
         let mut leases = Leases {
-            log_time,
+            key_time: store.key_time(log_time),
             seconds: BTreeMap::new(),
             of_leases: BTreeMap::new(),
             of_times: BTreeMap::new(),
@@ -66,7 +66,7 @@ impl Leases {
     /// Returns the id of the lease that gives a key this expiry, or 0 if it needs none.
     pub(super) fn id_for(&mut self, expiry: Expiry) -> u64 {
         let Expiry::At(deadline) = expiry else { return expiry.lease().map_or(0, |lease| self.of_leases[&lease]) };
-        let exact = deadline.0.saturating_sub(self.log_time.0).div_ceil(1_000).max(1);
+        let exact = deadline.0.saturating_sub(self.key_time.0).div_ceil(1_000).max(1);
         let step = 1 << (exact.ilog2() + 1).saturating_sub(TTL_BITS);
         let seconds = exact.next_multiple_of(step).min(NAMED_LEASE_MS_MAX / 1_000);
         if !self.of_times.contains_key(&seconds) {

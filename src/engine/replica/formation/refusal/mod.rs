@@ -54,6 +54,8 @@ pub enum Refusal {
     Copy(NodeId),
     /// The peer's version is older than 0.9.0 (C-36).
     OldVersion(NodeId),
+    /// The peer's version does not support the cluster's feature level (C-36).
+    LacksLevel { node: NodeId, level: u32 },
     /// The peer lacks data that it acknowledged, because its data directory was copied or restored from a backup
     /// (C-38).
     Outrun(NodeId),
@@ -109,7 +111,7 @@ impl Refusal {
             Refusal::Replaced { .. } | Refusal::Outdated(_) => Reason::Replaced,
             Refusal::Outrun(_) | Refusal::Copy(_) => Reason::Outrun,
             Refusal::ShortLog(_) => Reason::ShortLog,
-            Refusal::OldVersion(_) => Reason::Version,
+            Refusal::OldVersion(_) | Refusal::LacksLevel { .. } => Reason::Version,
             _ => Reason::None,
         }
     }
@@ -134,6 +136,7 @@ impl Refusal {
             | Refusal::MissingStart(node)
             | Refusal::Copy(node)
             | Refusal::OldVersion(node)
+            | Refusal::LacksLevel { node, .. }
             | Refusal::Outrun(node)
             | Refusal::ShortLog(node)
             | Refusal::Recovering(node)

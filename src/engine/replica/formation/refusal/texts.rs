@@ -146,6 +146,11 @@ impl fmt::Display for Refusal {
                  one. Either upgrade all nodes to 0.9.0 first, one at a time, or stop all nodes and start them with the \
                  newest version"
             ),
+            Refusal::LacksLevel { node, level } => write!(
+                f,
+                "refused node {node}: the cluster has feature level {level}, which the raftkv of node {node} does not \
+                 support. Upgrade node {node}"
+            ),
             Refusal::Outrun(node) => write!(
                 f,
                 "refused node {node}: its data directory is a copy, or was restored from a backup, and lacks what \

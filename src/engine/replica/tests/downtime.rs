@@ -1,0 +1,138 @@
+//! The TTLs of keys across an outage (C-366). The simulator and the system tests add restarts and wrong clocks.
+
+use super::*;
+
+const OUTAGE: Span = Span::secs(20);
+
+impl Rig {
+    /// Three nodes, of which only the last has a Redis port. The key `short` lasts for 15 s, and `long` for 60 s.
+    fn with_expiring_keys(counts_outages: bool) -> Rig {
+        let mut rig = Rig::unformed(3);
+        if counts_outages {
+            rig.replicas[2].count_outages();
+            (0..2).for_each(|node| rig.connect(2, node).expect("they are founders"));
+        }
+        rig.lead();
+        rig.write_lasting(b"short", 15_000);
+        rig.write_lasting(b"long", 60_000);
+        rig
+    }
+
+    /// Cuts all links for this long.
+    fn interrupt(&mut self, span: Span) {
+        self.cut.extend(0..3);
+        self.wait(span);
+        self.cut.clear();
+    }
+
+    fn recover(&mut self) -> usize {
+        self.wait(Span::secs(5));
+        (0..3).find(|node| self.leads(*node)).expect("there is a leader again")
+    }
+
+    fn assert_uncounted(&mut self) {
+        let leader = self.recover();
+        let store = self.replicas[leader].store();
+        assert_eq!((store.downtime_ms(), store.level(), store.get(b"short").is_some()), (0, 8, true));
+    }
+}
+
+#[test]
+fn keys_count_an_outage_and_leases_do_not_c366() {
+    let mut rig = Rig::with_expiring_keys(true);
+    let (written, lease) = (rig.now, rig.open_lease(2));
+    rig.interrupt(OUTAGE);
+    rig.recover();
+    for store in rig.replicas.iter().map(Replica::store) {
+        assert_eq!((store.level(), store.get(b"short")), (11, None));
+        assert!(store.sessions().lease_times(lease).is_some());
+        assert_eq!(store.digest(), rig.replicas[0].store().digest());
+    }
+    while rig.replicas[0].store().get(b"long").is_some() {
+        rig.wait(Span::millis(50));
+    }
+    let lasted_ms = rig.now.since(written).as_millis();
+    assert!((60_000..61_000).contains(&lasted_ms), "{lasted_ms}");
+}
+
+#[test]
+fn no_read_is_permitted_before_the_outage_is_counted_c366() {
+    let mut rig = Rig::with_expiring_keys(true);
+    rig.interrupt(OUTAGE);
+    rig.take_done();
+    rig.turns_max = Some(1);
+    let permit = |done: &Completion| matches!(done, Completion::Read { result: Ok(_), .. });
+    for token in 0.. {
+        for node in 0..3 {
+            let read = Request::Read { io_loop: 0, token, deadline: rig.now + TIMEOUT, is_for_watches: false };
+            rig.replicas[node].step(rig.now, Input::Request(read));
+        }
+        rig.pass(Span::millis(1));
+        if rig.take_done().iter().any(permit) {
+            break;
+        }
+    }
+    assert!(rig.replicas.iter().any(|replica| replica.store().downtime_ms() > 15_000));
+}
+
+#[test]
+fn a_step_of_all_wall_clocks_is_no_outage_c366() {
+    let mut rig = Rig::with_expiring_keys(true);
+    let now = rig.now;
+    rig.replicas.iter_mut().for_each(|replica| replica.set_wall_clock(now, LogTime(3_600_000)));
+    rig.interrupt(Span::secs(1));
+    rig.assert_uncounted();
+}
+
+#[test]
+fn an_outage_is_uncounted_unless_a_node_asks_for_it_c366() {
+    let mut rig = Rig::with_expiring_keys(false);
+    rig.interrupt(OUTAGE);
+    rig.assert_uncounted();
+}
+
+#[test]
+fn an_outage_raises_no_level_under_a_hold_or_without_every_member_c366() {
+    let obstacles: [fn(&mut Rig); 3] = [
+        |rig| rig.replicas.iter_mut().for_each(|replica| replica.set_level_held(true)),
+        |rig| {
+            rig.cut.insert(1);
+            rig.cut_off(1);
+        },
+        |rig| {
+            rig.cut.insert(1);
+            let of_0_9_0 = Hello { feature_level: 10, ..rig.replicas[1].hello() };
+            [0, 2].into_iter().for_each(|node| rig.replicas[node].step(rig.now, Input::Connected(of_0_9_0.clone())));
+        },
+    ];
+    for obstacle in obstacles {
+        let mut rig = Rig::with_expiring_keys(true);
+        rig.interrupt(OUTAGE);
+        obstacle(&mut rig);
+        rig.assert_uncounted();
+        assert!(rig.warnings.iter().any(|text| text.contains("late after an outage")), "{:?}", rig.warnings);
+    }
+}
+
+#[test]
+fn nothing_is_counted_in_a_freeze_c366() {
+    let mut rig = Rig::with_expiring_keys(true);
+    rig.replicas.iter_mut().for_each(|replica| replica.set_frozen(true));
+    rig.interrupt(OUTAGE);
+    rig.assert_uncounted();
+}
+
+#[test]
+fn once_the_level_is_reached_a_majority_suffices_and_0_9_0_is_refused_c366() {
+    let mut rig = Rig::with_expiring_keys(true);
+    rig.interrupt(OUTAGE);
+    rig.recover();
+    rig.interrupt(OUTAGE + OUTAGE);
+    rig.cut.insert(1);
+    rig.cut_off(1);
+    let leader = rig.recover();
+    assert_eq!(rig.replicas[leader].store().get(b"long"), None);
+    let of_0_9_0 = Hello { feature_level: 10, ..rig.replicas[1].hello() };
+    let refusal = rig.replicas[leader].admit(&of_0_9_0).expect_err("it cannot read the log").to_string();
+    assert!(refusal.contains("feature level 11") && refusal.contains("Upgrade node 1"), "{refusal}");
+}

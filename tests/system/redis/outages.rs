@@ -1,0 +1,86 @@
+//! TTLs across a stop of all nodes and across a restore (C-366). A change of the file `clock` stands for passing time.
+
+use std::time::SystemTime;
+
+use base::disk::Disk;
+use engine::node::clock_record;
+use engine::replica::ClockRecord;
+use support::resp::Resp;
+use testkit::wait_for;
+
+use super::servers::{start, start_node, TIMEOUT};
+use crate::harness::Cluster;
+
+const WAIT: &[&str] = &["--redis-leader-wait", "30s"];
+const HOUR_MS: i64 = 3_600_000;
+
+fn record(cluster: &Cluster, node: usize) -> ClockRecord {
+    wait_for(TIMEOUT, "the file `clock`", || clock_record::read(&Disk::real(), &cluster.data(node)))
+}
+
+/// Starts each node as if its wall clock had advanced by so many hours.
+fn start_after(cluster: &mut Cluster, hours: &[i64]) -> Resp {
+    for (node, hours) in hours.iter().enumerate() {
+        let stored = record(cluster, node);
+        let aged = ClockRecord { own_offset: stored.own_offset - hours * HOUR_MS, ..stored };
+        clock_record::write(&Disk::real(), &cluster.data(node), aged).expect("it is written");
+    }
+    (0..hours.len()).for_each(|node| start_node(cluster, node));
+    cluster.wait_for_leader();
+    Resp::connect(cluster.ports.redis(0))
+}
+
+fn with_two_keys(name: &str, size: usize) -> Cluster {
+    let cluster = start(name, size, WAIT);
+    Resp::connect(cluster.ports.redis(0)).check("SET token 1 EX 1800; SET session 1 EX 9000", "+OK; +OK");
+    cluster
+}
+
+fn assert_ttl(redis: &mut Resp, key: &str, seconds: i64) {
+    let reply = redis.ask(&format!("TTL {key}"));
+    let left: i64 = reply.trim_start_matches(':').parse().expect("a number");
+    assert!((seconds - 120..=seconds + 1).contains(&left), "{key}: {left}");
+}
+
+#[test]
+fn a_single_node_trusts_its_clock_and_stores_the_downtime_c366() {
+    let mut cluster = with_two_keys("redis-outage-single", 1);
+    cluster.stop(0, TIMEOUT);
+    let mut redis = start_after(&mut cluster, &[1]);
+    redis.check("EXISTS token; SET new 1 EX 600", ":0; +OK");
+    assert_ttl(&mut redis, "session", 5_400);
+    cluster.succeed(&format!("snapshot save {}", cluster.dir.join("backup").display()));
+    cluster.stop(0, TIMEOUT);
+    let mut redis = start_after(&mut cluster, &[0]);
+    assert_ttl(&mut redis, "session", 5_400);
+    assert_ttl(&mut redis, "new", 600);
+    let now = SystemTime::UNIX_EPOCH.elapsed().expect("it is after 1970").as_secs();
+    let end: u64 = redis.ask("EXPIRETIME new").trim_start_matches(':').parse().expect("a number");
+    assert!(end.abs_diff(now + 600) < 120, "{end} at {now}");
+}
+
+#[test]
+fn killed_nodes_count_the_outage_that_a_majority_has_measured_c366() {
+    let mut cluster = with_two_keys("redis-outage-wrong-clock", 3);
+    (0..3).for_each(|node| _ = record(&cluster, node));
+    cluster.kill_all();
+    let mut redis = start_after(&mut cluster, &[100, 1, 1]);
+    redis.check("EXISTS token", ":0");
+    assert_ttl(&mut redis, "session", 5_400);
+}
+
+#[test]
+fn a_restore_counts_from_the_time_of_the_backup_c366() {
+    let mut cluster = with_two_keys("redis-outage-restore", 1);
+    let (backup, before) = (cluster.dir.join("backup").display().to_string(), record(&cluster, 0));
+    cluster.ok(&["snapshot", "save", &backup]);
+    cluster.stop(0, TIMEOUT);
+    std::fs::remove_dir_all(cluster.data(0)).expect("it is there");
+    let data = cluster.data(0).display().to_string();
+    cluster.ok(&["snapshot", "restore", &backup, "--data", &data, "--id", "0", "--peers", &cluster.peers()]);
+    assert_eq!(record(&cluster, 0).own_offset, before.logged_offset);
+    let mut redis = start_after(&mut cluster, &[1]);
+    redis.check("EXISTS token", ":0");
+    assert_ttl(&mut redis, "session", 5_400);
+    assert!(cluster.ok(&["export", "--backup", &backup]).contains("token"));
+}
