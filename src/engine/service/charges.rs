@@ -111,12 +111,13 @@ impl Service {
         bytes == 0 || self.holder(connection).admits(Share::Replies, held, bytes)
     }
 
-    /// Charges the bytes from [`Service::admits_result`] until the write that was just submitted has its result.
+    /// Charges further bytes of replies until the connection's last write has its result.
     #[inline]
     pub fn charge_result(&mut self, connection: &mut Connection, bytes: usize) {
         if let Some(write) = connection.writes.back_mut().filter(|_| bytes > 0) {
             let mut holder = Holder { ledger: &mut self.ledger, holdings: &mut connection.holdings };
-            holder.count(Share::Replies, &mut write.charged, bytes);
+            let charged = write.charged + bytes;
+            holder.count(Share::Replies, &mut write.charged, charged);
         }
     }
 

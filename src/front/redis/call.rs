@@ -59,7 +59,6 @@ impl Call<'_, '_> {
         let ending = match result {
             Ok(()) => Ending::Done,
             Err(Halt::Step(step)) => return Err(step),
-            Err(_) if self.after_writes().is_err() => return Err(Step::Waits),
             Err(halt) => {
                 self.turn.out.truncate(before);
                 self.fail(kind, &halt);
@@ -108,8 +107,8 @@ impl Call<'_, '_> {
         }
     }
 
-    /// Records that this call's commands were consumed, and drops a reply that CLIENT REPLY suppresses. `before` is the offset in the output at
-    /// which the commands' replies begin.
+    /// Records that this call's commands were consumed. Drops their reply if CLIENT REPLY suppresses it, and queues it
+    /// if writes are in flight. `before` is the offset in the output at which that reply begins.
     #[inline]
     fn count_taken(&mut self, before: usize) {
         self.client.has_awaited_removal = false;
@@ -117,10 +116,25 @@ impl Call<'_, '_> {
             self.client.choices.muted -= 1;
             self.turn.out.truncate(before);
         }
+        if self.turn.out.len() > before && !self.client.writes.is_empty() {
+            self.queue_after_writes(before);
+        }
         if self.client.transaction.is_none() {
-            // If writes are in flight, this command is a write too, because any other command waits for earlier writes to complete.
             self.client.pipeline.add(self.commands, !self.client.writes.is_empty());
         }
+    }
+
+    /// Moves the output from `before` on to the last write in flight, whose reply it has to follow (C-65).
+    fn queue_after_writes(&mut self, before: usize) {
+        let Context { service, connection, out, .. } = self.turn;
+        let following = &mut self.client.writes.back_mut().expect("a write is in flight").following;
+        let capacity = following.capacity();
+        following.extend(out.drain(before..));
+        let growth = following.capacity() - capacity;
+        service.charge_result(connection, growth);
+        self.client.queued_bytes += growth;
+        let has_memory = service.ledger.allowance(Share::Replies, self.client.queued_bytes) > 0;
+        self.client.drains |= !has_memory || self.client.queued_bytes >= redis::QUEUED_REPLY_BYTES_MAX;
     }
 
     /// Refuses the malformed command at the start of `bytes`. A command that is merely too long is skipped instead of closing the connection.
@@ -221,11 +235,6 @@ impl Call<'_, '_> {
     }
 
     pub(super) fn propose_program(&mut self, shape: &mut Shape, numbered: Numbered) -> Done {
-        let returns_value = |one: Instruction<'_>| one.op == Op::Get(Property::Value);
-        if self.client.writes.len() >= redis::VALUE_WRITES_MAX && self.scratch.program.instructions().any(returns_value)
-        {
-            self.after_writes()?;
-        }
         let copies = |one: Instruction<'_>| matches!(one.op, Op::Append(..) | Op::Rename(_));
         let value_bytes = if matches!(shape, Shape::Ok | Shape::Integer) { 0 } else { self.returned_bytes() };
         self.client.has_large_write |= matches!(shape, Shape::Appended | Shape::Renamed | Shape::List(_))
@@ -240,8 +249,8 @@ impl Call<'_, '_> {
         service::Service::returned_bytes(self.turn.connection, &Command::Program(program), value_len)
     }
 
-    /// Like [`Call::propose_program`], but ignores the limit on value-returning writes in flight. Suspends the write
-    /// until there is memory for its shape, its reply, and `value_bytes` of values.
+    /// Like [`Call::propose_program`], for a write that is known to return `value_bytes` of values. Suspends it until
+    /// there is memory for those, its shape and its reply.
     pub(super) fn propose_now(&mut self, shape: &mut Shape, numbered: Numbered, value_bytes: usize) -> Done {
         self.check_size(self.scratch.program.count(), self.scratch.program.bytes())?;
         let result_bytes = value_bytes + shape.compound_bytes();
@@ -285,7 +294,8 @@ impl Call<'_, '_> {
             self.turn.service.submit_as(self.turn.connection, call, user, write);
         }
         let is_muted = self.client.choices.muted > 0;
-        self.client.writes.push_back(Awaited { shape: std::mem::take(shape), commands: 1, is_muted, selects: None });
+        let shape = std::mem::take(shape);
+        self.client.writes.push_back(Awaited { shape, commands: 1, is_muted, selects: None, following: Vec::new() });
         (self.client.permit, self.client.has_written) = (Permit::None, true);
         Ok(())
     }
@@ -396,8 +406,12 @@ impl Call<'_, '_> {
                 let compiled = compiled.and_then(|shape| self.check_route().map(|()| shape));
                 let is_read = matches!(command.run, Run::Read(_));
                 if is_queued {
+                    // This shape has the clock offset, and an earlier write may be about to log a new one (C-72).
+                    if matches!(compiled, Ok(Shape::Deadline { .. })) {
+                        self.after_writes()?;
+                    }
                     self.queue(compiled)
-                } else if matches!(compiled, Ok(Shape::Ok)) || is_read && !self.client.writes.is_empty() {
+                } else if matches!(compiled, Ok(Shape::Ok)) || !self.client.writes.is_empty() && self.only_reads() {
                     self.execute_series(&mut compiled?)
                 } else if is_read {
                     debug_assert!(compiled.is_err() || self.only_reads());
@@ -406,17 +420,17 @@ impl Call<'_, '_> {
                     self.execute(&mut compiled?)
                 }
             }
-            Run::Local(run) if is_queued => self.queue_reply(|call| run(call, arguments)),
             Run::Alone(_) | Run::Pipelined(_) if is_queued => Err(errors::IN_TRANSACTION),
-            Run::Pipelined(run) => run(self, arguments),
-            Run::Local(run) | Run::Alone(run) => {
-                self.after_writes()?;
+            Run::Pipelined(run) | Run::Control(run) => run(self, arguments),
+            Run::Local(run) | Run::Alone(run) | Run::Independent(run) => {
+                if !matches!(command.run, Run::Independent(_)) {
+                    self.after_writes()?;
+                }
+                if is_queued {
+                    return self.queue_reply(|call| run(call, arguments));
+                }
                 // Such a reply may repeat each argument, as those of ECHO and UNSUBSCRIBE do.
                 self.admit_reply(arguments.clone().map(|one| one.len() + 2 * redis::VALUE_FRAMING_BYTES).sum())?;
-                run(self, arguments)
-            }
-            Run::Control(run) => {
-                self.after_writes()?;
                 run(self, arguments)
             }
         }

@@ -75,11 +75,13 @@ pub(super) fn select(call: &mut Call<'_, '_>, mut arguments: Arguments<'_>) -> D
 }
 
 pub(super) fn quit(call: &mut Call<'_, '_>, _: Arguments<'_>) -> Done {
+    call.after_writes()?;
     call.ok()?;
     Err(Halt::Step(Step::Close))
 }
 
 pub(super) fn reset(call: &mut Call<'_, '_>, _: Arguments<'_>) -> Done {
+    call.after_writes()?;
     let client = &mut *call.client;
     (client.choices, client.transaction, client.watched) = (Choices::default(), None, ProgramBuilder::default());
     client.subscriptions.clear();

@@ -19,8 +19,8 @@ pub const OUT_BYTES_MAX: usize = 32 * 1024 * 1024;
 pub const REPLY_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// The most bytes of a reply around each of its values.
 pub const VALUE_FRAMING_BYTES: usize = 32;
-/// A write that returns values waits if its connection already has this many writes in flight, because each reply may be a megabyte.
-pub const VALUE_WRITES_MAX: usize = 8;
+/// Once this many bytes of a connection's replies wait for the results of earlier writes, its further commands wait too.
+pub const QUEUED_REPLY_BYTES_MAX: usize = 1024 * 1024;
 /// Maximum number of commands in a series: a run of pipelined commands that share one log entry and count as one request in flight.
 pub const SERIES_COMMANDS_MAX: usize = 32;
 /// Maximum bytes of the commands that share one log entry. The limit keeps the entry small enough to be copied into an arena block.

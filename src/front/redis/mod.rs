@@ -6,9 +6,10 @@
 //!                                 writes:  Service::submit_as --> evaluated when applied --> result --> shape --> reply
 //! ```
 //!
-//! A write is submitted without waiting for earlier replies, and so is a read that shares a write's log entry (see `series`). Any other command
-//! stays in the read buffer until it can be answered, and blocks the commands after it. Replies therefore stay in order, and a read never sees
-//! later writes. No command has to be copied, and no reply queued (C-65).
+//! A write is submitted without waiting for earlier replies, and so is a read that shares a write's log entry (see
+//! `series`). A command that does not depend on the writes in flight, such as PING or MULTI, runs at once, and its reply
+//! is queued after the last of them. Any other command stays in the read buffer until it can be answered, and blocks the
+//! commands after it. Replies therefore stay in order, a read never sees later writes, and no command is copied (C-65).
 
 mod access;
 mod call;
@@ -141,6 +142,8 @@ pub(crate) struct Client {
     pass: Pass,
     /// Writes in flight, oldest first.
     writes: VecDeque<Awaited>,
+    /// The memory of their [`Awaited::following`].
+    queued_bytes: usize,
     /// No further command is processed until all writes in flight are answered.
     drains: bool,
     /// A write was submitted since input last arrived.
@@ -201,6 +204,8 @@ struct Awaited {
     is_muted: bool,
     /// The database that a transaction selects if it is executed.
     selects: Option<u8>,
+    /// The replies to the commands between this write and the next one. They are charged with this write's result.
+    following: Vec<u8>,
 }
 
 /// The parts of a [`Turn`] that commands use while they borrow the input.
@@ -514,8 +519,9 @@ impl Client {
 
     /// Writes the reply to the oldest write in flight. Each write gets its own reply, whatever its outcome (C-67).
     fn answer(&mut self, result: &ForwardResult, has_more: bool, out: &mut Vec<u8>) {
-        let Awaited { shape, commands, is_muted, selects } =
+        let Awaited { shape, commands, is_muted, selects, following } =
             self.writes.pop_front().expect("each write has one result");
+        self.queued_bytes -= following.capacity();
         if self.writes.is_empty() {
             self.drains = false;
             self.writes.shrink_to(limits::WRITES_KEPT);
@@ -533,9 +539,10 @@ impl Client {
         }
         if !is_muted {
             let mut out = Writer::new(out, self.choices.version);
-            let is_alone = self.pipeline.is_taken_alone(has_more);
+            let is_alone = self.pipeline.is_taken_alone(has_more || self.transaction.is_some());
             (0..commands).for_each(|_| shape.write_result(result, is_alone, &mut out));
         }
+        out.extend_from_slice(&following);
     }
 }
 

@@ -228,11 +228,14 @@ fn needs_own_entry(op: Op<'_>) -> bool {
     )
 }
 
-/// Whether `bytes` begin with a write, or with a few reads and then a write. Reads at the end of a pipeline stay out of the log.
+/// Whether `bytes` begin with a write, possibly after a few commands that need not wait for other writes. Reads at the
+/// end of a pipeline stay out of the log.
 fn write_follows(mut bytes: &[u8], bounds: Bounds) -> bool {
     for _ in 0..SERIES_COMMANDS_MAX {
         match peek(bytes, bounds, &mut Vec::new()) {
-            Some((Command { run: Run::Read(_), .. }, _, len)) => bytes = &bytes[len..],
+            Some((Command { run: Run::Read(_) | Run::Independent(_), .. } | Command { name: "multi", .. }, _, len)) => {
+                bytes = &bytes[len..];
+            }
             other => return matches!(other, Some((Command { run: Run::Write(_), .. }, ..))),
         }
     }

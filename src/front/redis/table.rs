@@ -15,7 +15,7 @@ use super::{
 };
 use crate::requests::RequestKind;
 use crate::resp::Arguments;
-use Run::{Alone, Control, Local, Pipelined, Read, Write};
+use Run::{Alone, Control, Independent, Local, Pipelined, Read, Write};
 
 pub(super) type Compile = fn(&mut Compiler<'_>, Arguments<'_>) -> Done<Shape>;
 type Handler = fn(&mut Call<'_, '_>, Arguments<'_>) -> Done;
@@ -39,13 +39,15 @@ pub(super) enum Run {
     Read(Compile),
     /// A program that may write.
     Write(Compile),
-    /// Answered by this node at once; inside MULTI, the reply is kept for EXEC.
+    /// Answered by this node, after the earlier writes. Inside MULTI, the reply is kept for EXEC.
     Local(Handler),
+    /// Like `Local`, but it does not wait, because it neither depends on earlier writes nor changes their replies.
+    Independent(Handler),
     /// A command that is refused inside MULTI.
     Alone(Handler),
     /// A write that is refused inside MULTI. Unlike `Alone`, it does not wait for earlier writes.
     Pipelined(Handler),
-    /// A command that runs immediately, even inside MULTI.
+    /// A command that runs immediately, even inside MULTI. It waits for earlier writes itself, if it has to.
     Control(Handler),
 }
 
@@ -77,7 +79,7 @@ impl Command {
 pub(super) static COMMANDS: &[Command] = &[
     row("get", 2, ONE, Read(|p, a| read_property(p, a, Property::Value, Shape::Value))),
     row("set", -3, ONE, Write(strings::set)),
-    row("ping", -1, NONE, Local(connection::ping)),
+    row("ping", -1, NONE, Independent(connection::ping)),
     row("incr", 2, ONE, Write(|p, a| strings::add(p, a, 1))),
     row("incrby", 3, ONE, Write(|p, a| strings::add(p, a, 1))),
     row("del", -2, ALL, Write(keys::del)),
@@ -119,7 +121,7 @@ pub(super) static COMMANDS: &[Command] = &[
     row("exec", 1, NONE, Control(transaction::exec)),
     row("discard", 1, NONE, Control(transaction::discard)),
     row("watch", -2, ALL, Control(transaction::watch)),
-    row("unwatch", 1, NONE, Local(transaction::unwatch)),
+    row("unwatch", 1, NONE, Independent(transaction::unwatch)),
     row("wait", 3, NONE, Local(wait::wait)),
     row("waitaof", 4, NONE, Local(wait::wait_for_sync)),
     row("scan", -2, NONE, Alone(walk::scan)).counted_as(RequestKind::Read),
@@ -134,8 +136,8 @@ pub(super) static COMMANDS: &[Command] = &[
     row("kv.status", 1, NONE, Local(info::status)),
     row("hello", -1, NONE, Alone(connection::hello)),
     row("auth", -2, NONE, Alone(access::auth)),
-    row("select", 2, NONE, Local(connection::select)),
-    row("echo", 2, NONE, Local(connection::echo)),
+    row("select", 2, NONE, Independent(connection::select)),
+    row("echo", 2, NONE, Independent(connection::echo)),
     row("quit", -1, NONE, Control(connection::quit)),
     row("reset", 1, NONE, Control(connection::reset)),
     row("client", -2, NONE, Local(client_list::client)),

@@ -1,5 +1,6 @@
 //! Tests of the Redis interface's contracts, in virtual time.
 
+use base::account::Share;
 use base::time::Span;
 use engine::service::SizeLimits;
 use front::redis::Mode;
@@ -26,6 +27,77 @@ fn a_read_sees_the_writes_before_it_and_none_after_c65() {
         ":4; +OK; 5",
     );
     assert_replies(&replies(rig.send(0, b"INCR x\r\n*x\r\n")).join("; "), ":6; -ERR Protocol error...");
+}
+
+#[test]
+fn transactions_and_commands_between_writes_need_no_further_sync_c65() {
+    for commands in [
+        "MULTI; INCR a#; EXPIRE a# 60; EXEC",
+        "MULTI; INCR n; PING; SET k v EX no; EXEC; MULTI; DEL n; DISCARD",
+        "MULTI; INCR n; NONSENSE; EXEC; INCR n; EXEC",
+        "INCR n; PING; ECHO #; UNWATCH",
+        "SELECT 1; INCR n; SELECT 2; SET k# v",
+        "SET k# v; GETEX k# EX 9; SET k# w GET; GETDEL k#",
+        "SET k# v; GETEX k#; DEL k#",
+        "INCR n; GET n; PING; INCR m",
+    ] {
+        // A read would wait if it were the last command in the read buffer, so all must fit into it.
+        let commands = Vec::from_iter((0..150).map(|n| commands.replace('#', &n.to_string()))).join("; ");
+        let (mut together, mut apart) = (Rig::with_credits(4_096), Rig::new());
+        let expected = Vec::from_iter(commands.split("; ").map(|one| apart.ask(0, one)));
+        assert_eq!(together.ask(0, &commands), expected.join("; "));
+        assert_eq!(together.syncs, 1, "{commands:.60}");
+    }
+}
+
+#[test]
+fn a_command_waits_if_it_depends_on_the_results_of_earlier_writes_c65() {
+    let mut rig = Rig::new();
+    rig.check("INCR n; WATCH n; MULTI; INCR n; EXEC", ":1; +OK; +OK; +QUEUED; [:2]");
+    rig.check("INCR n; MULTI; GET n; EXEC; INCR n", ":3; +OK; +QUEUED; [3]; :4");
+    rig.check("MULTI; INCR n; SELECT 1; EXEC; INCR n; SELECT 0", "...[:5 +OK]; :1; +OK");
+    rig.check("HELLO 3; GETDEL none; RESET; GETDEL none", "{...}; _; +RESET; nil");
+    rig.check("INCR n; CLIENT REPLY SKIP; PING; INCR n; PING", ":6; :7; +PONG");
+    rig.check("INCR n; PING; QUIT", ":8; +PONG; +OK");
+
+    let mut rig = Rig::new();
+    rig.result = Some(ForwardResult::Unknown(Reason::LeaderChanged));
+    rig.check("INCR n; MULTI; WAITAOF 1 0 0; EXEC", "-ERR outcome unknown...; +OK; +QUEUED; [[:0 :0]]");
+    // The open transaction shows that the pipeline goes on (C-68).
+    Rig::refusing(Reason::NoLeader).check("INCR n; MULTI", "-ERR unavailable...; +OK");
+}
+
+#[test]
+fn replies_that_wait_for_a_write_are_charged_and_bounded_c65() {
+    let mut cluster = MemoryCluster::new(1);
+    let socket = cluster.connect(0, Protocol::Redis(Mode::Plain));
+    let account = cluster.nodes[0].replica.published().clients.clone();
+    let echo = encode(&[b"ECHO", &[b'v'; 10_000]]);
+    cluster.nodes[0].is_disk_stalled = true;
+    cluster.send(socket, &[packet(&["INCR n"]), echo.repeat(1_000)].concat());
+    cluster.pass(Span::millis(50));
+    assert!(cluster.receive(socket).is_empty());
+    assert!((1 << 19..3 << 20).contains(&account.used_of(Share::Replies)), "{}", account.used_of(Share::Replies));
+    cluster.nodes[0].is_disk_stalled = false;
+    cluster.pass(Span::secs(3));
+    let replies = replies(&cluster.receive(socket));
+    assert_eq!((&*replies[0], replies.len()), (":1", 1_001));
+    assert!(account.used_of(Share::Replies) < 1 << 16);
+}
+
+#[test]
+fn writes_that_return_large_values_wait_for_memory_c180() {
+    let mut cluster = MemoryCluster::new(1);
+    let socket = cluster.connect(0, Protocol::Redis(Mode::Plain));
+    cluster.send(socket, &encode(&[b"SET", b"k", &[b'v'; 500_000]]));
+    cluster.pass(Span::millis(50));
+    let logged = |cluster: &MemoryCluster| cluster.nodes[0].replica.published().last_index().0;
+    let before = logged(&cluster);
+    cluster.nodes[0].is_disk_stalled = true;
+    cluster.send(socket, &packet(&["GETEX k EX 100"; 200]));
+    cluster.pass(Span::millis(50));
+    let returned_bytes = (logged(&cluster) - before) * 500_000;
+    assert!((1..support::cluster::CLIENT_BYTES).contains(&returned_bytes), "{returned_bytes}");
 }
 
 #[test]

@@ -40,6 +40,8 @@ pub struct Rig {
     pub is_closed: bool,
     /// The largest number of requests that were in flight at a time.
     pub most_in_flight: usize,
+    /// The number of times that writes were completed together. A log would need a sync for each.
+    pub syncs: usize,
     credits: u32,
     /// Each connection has its own loop, as on two io threads.
     loops: [Connections; 2],
@@ -101,6 +103,7 @@ impl Rig {
             may_leave_unanswered: false,
             is_closed: false,
             most_in_flight: 0,
+            syncs: 0,
             credits,
             loops,
             host,
@@ -148,6 +151,7 @@ impl Rig {
     fn complete(&mut self, who: usize) {
         let first =
             if matches!(self.requests.last(), Some(Request::Read { .. })) { self.requests.len() - 1 } else { 0 };
+        self.syncs += usize::from(self.requests[first..].iter().any(|one| matches!(one, Request::Relay { .. })));
         for request in self.requests.drain(first..) {
             let completion = match request {
                 Request::Read { token, .. } => {
