@@ -124,6 +124,8 @@ pub const ANSWER_KEPT_MS: u64 = 20 * PEER_GREETING_MS;
 
 /// How long a view may go unread before it is closed, in milliseconds (C-21).
 pub const VIEW_IDLE_MS: u64 = 30_000;
+/// The views that one io thread lends to front ends at a time. With two, one long walk does not block all others.
+pub const LENT_VIEWS_MAX: usize = 2;
 /// A refused read permit is requested again after this many milliseconds, or as soon as there is a new leader.
 pub const READ_RETRY_MS: u64 = 100;
 

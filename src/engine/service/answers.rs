@@ -191,6 +191,7 @@ impl Service {
                 let is_permitted = read.kind.is_permitted(pinned.users(), user);
                 match &mut read.kind {
                     ReadKind::Transaction(pending) => pending.view = Some(view),
+                    ReadKind::Permit => self.lend_view(connection, view),
                     ReadKind::Scan(scan) if is_permitted => scan.view = Some(view),
                     _ => self.push_uncredited(Request::CloseView { view }),
                 }
@@ -407,7 +408,7 @@ impl Service {
         self.return_credit(connection);
     }
 
-    fn open_view_for(&mut self, read: Read) {
+    pub(super) fn open_view_for(&mut self, read: Read) {
         let token = self.next_token();
         self.batch.requests.push(Request::OpenView { io_loop: self.io_loop, token });
         self.reads.views.insert(token, read);

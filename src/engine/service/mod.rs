@@ -35,6 +35,7 @@ mod scans;
 #[cfg(test)]
 mod tests;
 mod transactions;
+mod views;
 mod watches;
 mod window;
 mod writes;
@@ -142,6 +143,7 @@ pub struct Service {
     scans: scans::Scans,
     reports: scans::Scans,
     counts: RangeCounts,
+    lent_views: Vec<views::LentView>,
     watches: watches::Watches,
     watches_charged: usize,
     buffers: buffers::Charge,
@@ -192,6 +194,7 @@ impl Service {
             scans: scans::Scans::default(),
             reports: scans::Scans::default(),
             counts: RangeCounts::default(),
+            lent_views: Vec::new(),
             watches: watches::Watches::default(),
             watches_charged: 0,
             buffers: buffers::Charge::default(),
@@ -312,7 +315,7 @@ impl Service {
         (self.batch.bytes, self.batch.uncredited) = (0, 0);
     }
 
-    /// Releases the credits, watches and charges of a closed connection. Later answers for it go to
+    /// Releases the credits, watches, view and charges of a closed connection. Later answers for it go to
     /// [`Service::discard`].
     pub fn close(&mut self, connection: &mut Connection) {
         while let Some(answer) = self.take_postponed(connection) {
@@ -321,6 +324,7 @@ impl Service {
         for id in self.watches.of(connection.id) {
             self.end_watch(id);
         }
+        self.release_view(connection);
         self.ledger.release(&mut connection.holdings);
         self.charge_orphans(connection);
     }

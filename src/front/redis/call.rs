@@ -197,7 +197,7 @@ impl Call<'_, '_> {
 
     /// Creates the tag and deadline for a service request. Responses can be matched without distinct tags, because a connection's writes
     /// complete in order, and any other request blocks the connection until it is answered.
-    fn service_call(&self) -> service::Call {
+    pub(super) fn service_call(&self) -> service::Call {
         service::Call::new(Tag::default(), self.turn.service.now() + self.shared.settings.leader_wait)
     }
 

@@ -43,6 +43,8 @@ pub const DESCRIBED_COMMANDS_MAX: usize = 1024;
 pub const DATABASES: u8 = 16;
 /// The number of keys that one log entry of FLUSHDB removes. Also the number of keys among which RANDOMKEY chooses.
 pub const KEYS_PER_STEP: usize = 1024;
+/// A command that has lost this many views fails. The store closes a view that holds too many old values.
+pub const VIEWS_PER_WALK_MAX: u8 = 3;
 /// This many pattern matching steps count as one examined key towards a scan's work limit, because they take about as long.
 pub const MATCH_STEPS_PER_KEY: u64 = 64;
 /// The most memory for a node's SCAN cursors, in bytes: enough for tens of thousands of scans at once. Beyond this, the

@@ -301,6 +301,8 @@ impl FrontEnd {
             (affordable_bytes, affordable_bytes.min(limits::OUT_BYTES_MAX))
         };
         if unsent >= unsent_max {
+            // This wait depends on the client, so a walk must not keep others from their views.
+            turn.service.release_view(turn.connection);
             client.timer_since(turn.connection.received).enter(Phase::Send, turn.service.now());
             return Step::Paused;
         }
@@ -466,9 +468,12 @@ impl Client {
         self.watched.bytes() + self.transaction.as_ref().map_or(0, transaction::Transaction::bytes)
     }
 
-    /// Charges what the connection holds beyond its prepaid bytes.
+    /// Charges what the connection holds beyond its prepaid bytes, and releases what a walk has left.
     #[inline]
     fn count(&mut self, service: &mut Service, connection: &mut Connection) {
+        if self.walk.is_none() {
+            service.release_view(connection);
+        }
         let mut holder = service.holder(connection);
         let held = (self.held() + self.writes.capacity() * size_of::<Awaited>()).saturating_sub(PREPAID_BYTES);
         holder.count(Share::Calls, &mut self.charged, held);

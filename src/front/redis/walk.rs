@@ -1,22 +1,28 @@
 //! Commands that iterate over a key range in steps of bounded work: SCAN, KEYS, DBSIZE, RANDOMKEY, FLUSHDB, KV.RANGE (C-70, C-73).
+//!
+//! All steps of a command read one revision. That is the current one for as long as the store does not change, so most
+//! commands need no view. A walk whose revision is gone begins again on a view (C-21).
 
 use base::account::Shortage;
 use engine::service::ranges::{self, upper_bound};
-use kv::{limits, Item};
+use kv::{limits, Item, ViewPinned};
 use protocol::forward::ForwardResult;
 use protocol::keys::prefix_end;
 use protocol::program::{Instruction, Op, When};
+use protocol::Index;
 
 use super::call::{Call, Numbered};
 use super::compiler::{integer, take, unsigned, Keyword, PREFIXES};
 use super::errors::{self, Done, Halt};
 use super::shape::Shape;
-use super::{limits as redis, locked, Context, Step};
+use super::{limits as redis, locked, Context, Permit, Step};
 use crate::resp::{glob, Arguments, Version, Writer};
 
 /// An iteration over a key range of one database, with the results collected so far.
 #[derive(Debug, Default)]
 pub(super) struct Walk {
+    /// The start of the range.
+    from: Vec<u8>,
     /// The next key to examine, or `None` when the range is exhausted.
     next: Option<Vec<u8>>,
     /// The exclusive end of the range. Empty if the range is unbounded.
@@ -26,6 +32,12 @@ pub(super) struct Walk {
     count: usize,
     /// The encoded elements of the reply.
     encoded: Vec<u8>,
+    /// The revision that the steps so far have read.
+    revision: Option<Index>,
+    /// The walk has lost a revision, and now begins only on a view.
+    is_restarted: bool,
+    /// The number of views that the command has asked for.
+    views: u8,
     /// The error, if a step of FLUSHDB failed.
     failure: Option<Halt>,
 }
@@ -58,17 +70,55 @@ impl Walk {
         if !call.turn.service.may_scan(call.turn.connection) {
             return Err(Halt::Step(Step::Again));
         }
+        if let Some(unfinished) = call.client.walk.take() {
+            return Ok(unfinished);
+        }
+        // The view of an earlier command may be older than what the commands since have read.
+        call.turn.service.release_view(call.turn.connection);
         let prefix_len = call.prefix().len();
-        Ok(call.client.walk.take().unwrap_or(Walk { next: Some(from), to, prefix_len, ..Walk::default() }))
+        Ok(Walk { next: Some(from.clone()), from, to, prefix_len, ..Walk::default() })
+    }
+
+    /// Returns the state that the next step reads. If that revision is gone, discards the results and asks for a view.
+    fn state<'t>(mut self, call: &mut Call<'_, 't>) -> Done<(Walk, ViewPinned<'t>)> {
+        let Context { service, connection, pinned, .. } = call.turn;
+        let view = service.read_view(connection, pinned);
+        let state = view.unwrap_or(pinned.current());
+        let awaits_view = self.revision.is_none() && view.is_none() && self.is_restarted;
+        if !awaits_view && *self.revision.get_or_insert(state.revision()) == state.revision() {
+            return Ok((self, state));
+        }
+        service.release_view(connection);
+        if self.views == redis::VIEWS_PER_WALK_MAX {
+            return Err(Halt::Unavailable("the keys change too fast to be read at one revision (SCAN needs none)"));
+        }
+        let Walk { from, to, prefix_len, views, .. } = self;
+        let walk =
+            Walk { next: Some(from.clone()), from, to, prefix_len, views, is_restarted: true, ..Walk::default() };
+        let walk = call.client.walk.insert(walk);
+        if !service.may_open_view(connection) {
+            return Err(Halt::Step(Step::Paused));
+        }
+        walk.views += 1;
+        let service_call = call.service_call();
+        call.turn.service.open_view(call.turn.connection, service_call);
+        call.client.permit = Permit::Asked;
+        Err(Halt::Step(Step::Waits))
     }
 
     /// Visits matching keys until `visit` returns false or the work limit of one page is reached.
-    fn step(&mut self, turn: &mut Context<'_>, pattern: &[u8], mut visit: impl FnMut(&mut Walk, Item<'_>) -> bool) {
+    fn step(
+        &mut self,
+        turn: &mut Context<'_>,
+        state: ViewPinned<'_>,
+        pattern: &[u8],
+        mut visit: impl FnMut(&mut Walk, Item<'_>) -> bool,
+    ) {
         let (to, mut looked, mut steps, mut wants_more) = (self.to.clone(), 0, 0, true);
         let mut from = self.next.take();
         while let Some(start) = from.take() {
             let walked =
-                ranges::walk(turn.pinned.range(&start, upper_bound(&to)), limits::PAGE_COUNTED_KEYS_MAX, |item, _| {
+                ranges::walk(state.range(&start, upper_bound(&to)), limits::PAGE_COUNTED_KEYS_MAX, |item, _| {
                     from = database_of(item.key).filter(|_| self.prefix_len == 0).map(prefix_end);
                     let is_spent = looked + steps / redis::MATCH_STEPS_PER_KEY >= limits::PAGE_COUNTED_KEYS_MAX;
                     if from.is_some() || !wants_more || is_spent {
@@ -131,7 +181,7 @@ pub(super) fn scan(call: &mut Call<'_, '_>, mut arguments: Arguments<'_>) -> Don
         walk.next = walk.next.max(Some(resume));
     }
     walk.next = walk.next.filter(|_| wants_strings);
-    walk.step(call.turn, pattern, |walk, item| {
+    walk.step(call.turn, call.turn.pinned.current(), pattern, |walk, item| {
         walk.list(item.key);
         walk.has_capacity(count)
     });
@@ -143,7 +193,7 @@ pub(super) fn scan(call: &mut Call<'_, '_>, mut arguments: Arguments<'_>) -> Don
 
 pub(super) fn keys(call: &mut Call<'_, '_>, mut arguments: Arguments<'_>) -> Done {
     let [pattern] = take(&mut arguments)?;
-    let mut walk = Walk::matching(call, pattern)?;
+    let walk = Walk::matching(call, pattern)?;
     // Each step adds at most a page, which is held twice once the reply is written.
     let step_end = walk.encoded.len() + limits::PAGE_BYTES_MAX;
     match call.turn.service.holder(call.turn.connection).claim(&mut call.client.reservation, 2 * step_end) {
@@ -151,7 +201,8 @@ pub(super) fn keys(call: &mut Call<'_, '_>, mut arguments: Arguments<'_>) -> Don
         Err(Shortage::Waits | Shortage::Lost) => return Err(Halt::Step(Step::Paused)),
         Err(Shortage::TooLarge(bytes_max)) => return Err(errors::above_memory(bytes_max)),
     }
-    walk.step(call.turn, pattern, |walk, item| walk.list(item.key).bytes.len() < step_end);
+    let (mut walk, state) = walk.state(call)?;
+    walk.step(call.turn, state, pattern, |walk, item| walk.list(item.key).bytes.len() < step_end);
     if walk.encoded.len() > redis::REPLY_BYTES_MAX {
         return Err(errors::too_long("use SCAN"));
     }
@@ -163,8 +214,8 @@ pub(super) fn keys(call: &mut Call<'_, '_>, mut arguments: Arguments<'_>) -> Don
 }
 
 pub(super) fn dbsize(call: &mut Call<'_, '_>, _: Arguments<'_>) -> Done {
-    let mut walk = Walk::matching(call, b"*")?;
-    walk.step(call.turn, b"*", |walk, _| {
+    let (mut walk, state) = Walk::matching(call, b"*")?.state(call)?;
+    walk.step(call.turn, state, b"*", |walk, _| {
         walk.count += 1;
         true
     });
@@ -175,8 +226,9 @@ pub(super) fn dbsize(call: &mut Call<'_, '_>, _: Arguments<'_>) -> Done {
 
 /// RANDOMKEY. Chooses among the first keys only, because the skip list cannot find the n-th key.
 pub(super) fn randomkey(call: &mut Call<'_, '_>, _: Arguments<'_>) -> Done {
-    let (mut walk, mut chosen) = (Walk::matching(call, b"*")?, Vec::new());
-    walk.step(call.turn, b"*", |walk, item| {
+    let (mut walk, state) = Walk::matching(call, b"*")?.state(call)?;
+    let mut chosen = Vec::new();
+    walk.step(call.turn, state, b"*", |walk, item| {
         walk.count += 1;
         if call.scratch.random.below(walk.count as u64) == 0 {
             item.key[walk.prefix_len..].clone_into(&mut chosen);
@@ -217,7 +269,7 @@ pub(super) fn flushdb(call: &mut Call<'_, '_>, mut arguments: Arguments<'_>) -> 
     let (start, bytes_max) = (walk.next.clone(), call.program_bytes_max() - 2 * base::limits::KEY_BYTES_MAX);
     let program = &mut call.scratch.program;
     program.clear();
-    walk.step(call.turn, b"*", |_, item| {
+    walk.step(call.turn, call.turn.pinned.current(), b"*", |_, item| {
         program.push(Instruction { key: item.key, op: Op::Remove, when: When::Always, reports: false });
         program.count() < redis::KEYS_PER_STEP && program.bytes() < bytes_max
     });
@@ -241,7 +293,7 @@ pub(super) fn range(call: &mut Call<'_, '_>, mut arguments: Arguments<'_>) -> Do
     let to = if to.is_empty() { prefix_end(prefix) } else { [prefix, to].concat() };
     let mut walk = Walk::over(call, [prefix, from].concat(), to)?;
     call.admit_reply(limits::PAGE_BYTES_MAX)?;
-    walk.step(call.turn, b"*", |walk, Item { key, versioned }| {
+    walk.step(call.turn, call.turn.pinned.current(), b"*", |walk, Item { key, versioned }| {
         Writer::new(&mut walk.encoded, Version::Two).array(3);
         walk.list(key).bulk(versioned.value).integer(versioned.revision.0.cast_signed());
         walk.has_capacity(limit)

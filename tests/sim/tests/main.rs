@@ -8,6 +8,7 @@ mod fuzz;
 mod linearizability;
 mod pair;
 mod redis;
+mod redis_databases;
 mod seeds;
 mod slowness;
 mod snapshot_times;
