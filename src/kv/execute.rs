@@ -59,6 +59,7 @@ impl Store {
         if self.level < RECORDED_LEVEL {
             return;
         }
+        self.keys_before_entry = self.keys;
         let after = match self.unfinished.take().map(|unfinished| *unfinished) {
             None => (log_time, SessionId(0)),
             Some(Unfinished::Extending(after)) => after,
@@ -93,6 +94,7 @@ impl Store {
 
     fn begin(&mut self, revision: Index, origin: Origin, command: &Command<'_>) -> Option<Reply> {
         self.results = None;
+        self.keys_before_entry = self.keys;
         self.sessions.expire(origin.log_time);
         if self.sessions.is_overdue_lease(origin.session, origin.log_time) {
             self.expire_lease(origin.session);

@@ -133,6 +133,8 @@ pub use view::{ViewCounts, ViewsFull};
 pub struct Store {
     list: skiplist::Writer,
     keys: u64,
+    /// The number of keys before the last entry that has begun to be applied.
+    keys_before_entry: u64,
     /// The index of expiring keys.
     expiries: Expiries,
     sessions: Sessions,
@@ -340,7 +342,8 @@ impl Store {
         self.list.users().put(&self.users);
         self.share_stamps();
         self.allowance = self.slice_keys;
-        self.list.publish(applied.0, self.unfinished.is_some());
+        let keys = if self.is_unfinished() { self.keys_before_entry } else { self.keys };
+        self.list.publish(applied.0, keys, self.is_unfinished());
     }
 
     /// Frees a bounded number of old versions (C-20), as [`Store::publish`] does. Call this while there are no writes.
@@ -444,6 +447,7 @@ impl Store {
         let mut store = Self {
             list,
             keys,
+            keys_before_entry: keys,
             expiries,
             sessions,
             table_heap,

@@ -374,3 +374,32 @@ fn a_range_visits_a_bounded_number_of_keys_visible_or_not_c21() {
     let mut range = at.range(&200u64.to_be_bytes(), Some(&end)).at_most(50);
     assert_eq!((range.by_ref().count(), range.rest()), (1, None), "what is behind the end is no rest");
 }
+
+#[test]
+fn a_pin_has_the_number_of_keys_of_its_own_revision_or_none_c19() {
+    use protocol::transaction::{Action, Step, TransactionBuilder};
+
+    let mut store = Store::new();
+    let mut reader = store.reader();
+    store.set_slice_keys(1);
+    store.apply(Index(1), &Command::Put { key: b"a", value: b"v" });
+    store.publish(Index(1));
+    let pinned = reader.pin();
+    store.apply(Index(2), &Command::Update { key: b"a", value: b"w" });
+    store.publish(Index(2));
+    assert_eq!(pinned.keys(), Some(1));
+
+    // Revision 3 is first published in the middle of the removal.
+    store.apply(Index(3), &Command::Put { key: b"b", value: b"v" });
+    let mut removal = TransactionBuilder::default();
+    removal.then(Step::new(Action::RemoveRange { from: b"", to: b"" }));
+    let removal = Command::Transaction(removal.transaction());
+    let mut has_removed_some = false;
+    while store.execute_slice(Index(4), crate::sessions::Origin::default(), &removal).is_none() {
+        store.publish(Index(3));
+        has_removed_some |= store.keys() == 1;
+        assert_eq!((pinned.keys(), store.reader().pin().keys()), (None, Some(2)));
+    }
+    store.publish(Index(4));
+    assert_eq!((has_removed_some, store.reader().pin().keys()), (true, Some(0)));
+}

@@ -9,14 +9,7 @@ use protocol::program::{Instruction, Op, ProgramBuilder, Property, Test, When, U
 use super::call::Call;
 use super::errors::{self, Done, Halt};
 use super::scripts::Loaded;
-use crate::redis::limits::DATABASES;
 use crate::resp::Arguments;
-
-/// The key prefix of each database.
-pub(super) const PREFIXES: [&str; DATABASES as usize] = [
-    "", "@db1/", "@db2/", "@db3/", "@db4/", "@db5/", "@db6/", "@db7/", "@db8/", "@db9/", "@db10/", "@db11/", "@db12/",
-    "@db13/", "@db14/", "@db15/",
-];
 
 /// The unit of a command's time argument.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

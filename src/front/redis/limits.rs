@@ -43,6 +43,8 @@ pub const DESCRIBED_COMMANDS_MAX: usize = 1024;
 pub const DATABASES: u8 = 16;
 /// The number of keys that one log entry of FLUSHDB removes. Also the number of keys among which RANDOMKEY chooses.
 pub const KEYS_PER_STEP: usize = 1024;
+/// The numbers of keys that DBSIZE visits, in its database and in the others, before it walks the whole database.
+pub const COUNTED_AT_ONCE: [u64; 3] = [64, 512, 4096];
 /// A command that has lost this many views fails. The store closes a view that holds too many old values.
 pub const VIEWS_PER_WALK_MAX: u8 = 3;
 /// This many pattern matching steps count as one examined key towards a scan's work limit, because they take about as long.

@@ -18,6 +18,7 @@ mod command;
 mod compiler;
 mod connection;
 mod cursors;
+mod databases;
 mod errors;
 mod info;
 mod keys;

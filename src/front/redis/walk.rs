@@ -12,7 +12,8 @@ use protocol::program::{Instruction, Op, When};
 use protocol::Index;
 
 use super::call::{Call, Numbered};
-use super::compiler::{integer, take, unsigned, Keyword, PREFIXES};
+use super::compiler::{integer, take, unsigned, Keyword};
+use super::databases::{self, KeyRange};
 use super::errors::{self, Done, Halt};
 use super::shape::Shape;
 use super::{limits as redis, locked, Context, Permit, Step};
@@ -119,7 +120,7 @@ impl Walk {
         while let Some(start) = from.take() {
             let walked =
                 ranges::walk(state.range(&start, upper_bound(&to)), limits::PAGE_COUNTED_KEYS_MAX, |item, _| {
-                    from = database_of(item.key).filter(|_| self.prefix_len == 0).map(prefix_end);
+                    from = databases::prefix_of(item.key).filter(|_| self.prefix_len == 0).map(prefix_end);
                     let is_spent = looked + steps / redis::MATCH_STEPS_PER_KEY >= limits::PAGE_COUNTED_KEYS_MAX;
                     if from.is_some() || !wants_more || is_spent {
                         return false;
@@ -214,7 +215,14 @@ pub(super) fn keys(call: &mut Call<'_, '_>, mut arguments: Arguments<'_>) -> Don
 }
 
 pub(super) fn dbsize(call: &mut Call<'_, '_>, _: Arguments<'_>) -> Done {
-    let (mut walk, state) = Walk::matching(call, b"*")?.state(call)?;
+    let has_begun = call.client.walk.is_some();
+    let walk = Walk::matching(call, b"*")?;
+    let counted = if has_begun { None } else { count_at_once(call)? };
+    if let Some(count) = counted {
+        call.out().integer(count.cast_signed());
+        return Ok(());
+    }
+    let (mut walk, state) = walk.state(call)?;
     walk.step(call.turn, state, b"*", |walk, _| {
         walk.count += 1;
         true
@@ -222,6 +230,33 @@ pub(super) fn dbsize(call: &mut Call<'_, '_>, _: Arguments<'_>) -> Done {
     let count = walk.finished(call)?.count;
     call.out().integer(count as i64);
     Ok(())
+}
+
+/// Counts the selected database if it is small, or if all others together are. The store knows only the sum. Both sides
+/// are tried with growing limits, so the work follows from the smaller one.
+fn count_at_once(call: &mut Call<'_, '_>) -> Done<Option<u64>> {
+    // The next iteration has a newer pin.
+    let all = call.turn.pinned.keys().ok_or(Halt::Step(Step::Again))?;
+    let ranges = databases::ranges(call.client.choices.database);
+    let turn = &mut *call.turn;
+    Ok(redis::COUNTED_AT_ONCE.into_iter().find_map(|visited_max| {
+        count(turn, &ranges.own, visited_max).or_else(|| Some(all - count(turn, &ranges.others, visited_max)?))
+    }))
+}
+
+/// The number of keys in the ranges, unless more than `visited_max` would have to be visited.
+fn count(turn: &mut Context<'_>, ranges: &[KeyRange], mut visited_max: u64) -> Option<u64> {
+    let mut count = 0;
+    for [from, to] in ranges {
+        let mut range = turn.pinned.range(from, upper_bound(to)).at_most(visited_max);
+        count += range.by_ref().count() as u64;
+        visited_max -= range.looked();
+        turn.service.scanned(turn.connection, range.looked());
+        if range.rest().is_some() {
+            return None;
+        }
+    }
+    Some(count)
 }
 
 /// RANDOMKEY. Chooses among the first keys only, because the skip list cannot find the n-th key.
@@ -309,10 +344,4 @@ pub(super) fn range(call: &mut Call<'_, '_>, mut arguments: Arguments<'_>) -> Do
 
 fn interrupted() -> Halt {
     Halt::failed("ERR outcome unknown: FLUSHDB was interrupted, and may have removed some of the keys; repeat it")
-}
-
-/// The prefix of the key's database, unless that is database 0.
-fn database_of(key: &[u8]) -> Option<&'static [u8]> {
-    key.strip_prefix(b"@db")?;
-    PREFIXES[1..].iter().map(|prefix| prefix.as_bytes()).find(|prefix| key.starts_with(prefix))
 }

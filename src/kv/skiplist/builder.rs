@@ -215,7 +215,7 @@ impl Builder {
         self.link_removed_before(None);
         self.log.publish();
         let own = mem::replace(&mut self.own, Unpublished(None));
-        own.as_ref().list().publish(applied.0);
+        own.as_ref().list().publish(applied.0, self.keys);
         let Builder { keys, digest, is_consistent, level, downtime_ms, agreed, .. } = self;
         Built {
             own,

@@ -59,7 +59,7 @@ impl Rig {
     }
 
     fn publish(&mut self) {
-        self.writer.publish(self.revision, false);
+        self.writer.publish(self.revision, 0, false);
     }
 
     /// Checks that lookups agree with the model, that the fingers are exactly the tall nodes, and that shortcuts point to linked nodes.
@@ -193,7 +193,7 @@ fn a_built_list_has_its_fingers_in_full_chunks() {
         let write = |_: Option<Found<'_>>| ((), Some(Write::TOMBSTONE));
         writer.change(2, &(2 * number).to_be_bytes(), write);
     }
-    writer.publish(2, false);
+    writer.publish(2, 0, false);
     check_fingers(writer.list(), &writer.fingers);
     assert!(writer.fingers.keys().len() < fingers);
 }

@@ -13,6 +13,9 @@ use crate::sync::{AtomicU64, AtomicUsize, Ordering, LEVELS};
 pub(super) struct List {
     /// The newest revision that readers may see (C-19).
     applied: AtomicU64,
+    /// The number of keys, and the revision since which it is the same. Both may be ahead of `applied`.
+    keys: AtomicU64,
+    keys_since: AtomicU64,
     /// The number of the writer's current round of reclamation (C-20).
     epoch: AtomicU64,
     /// Number of levels in use. Only a hint: a reader with a stale value starts lower, or finds a level empty.
@@ -24,9 +27,8 @@ pub(super) struct List {
 impl List {
     /// Creates an empty list at revision 0.
     pub(super) fn new(log: Arc<SharedLog>) -> NonNull<List> {
-        let head = Head::new();
-        let list =
-            List { applied: AtomicU64::new(0), epoch: AtomicU64::new(0), height: AtomicUsize::new(1), head, log };
+        let [applied, keys, keys_since, epoch] = [0; 4].map(AtomicU64::new);
+        let list = List { applied, keys, keys_since, epoch, height: AtomicUsize::new(1), head: Head::new(), log };
         NonNull::from(Box::leak(Box::new(list)))
     }
 
@@ -35,9 +37,20 @@ impl List {
         self.applied.load(Ordering::Acquire)
     }
 
-    /// Publishes a revision. Writer only. The release store pairs with [`List::applied`].
-    pub(super) fn publish(&self, applied: u64) {
+    /// Publishes a revision with its number of keys. Writer only. The release store pairs with [`List::applied`].
+    pub(super) fn publish(&self, applied: u64, keys: u64) {
+        if keys != self.keys.load(Ordering::Relaxed) {
+            self.keys_since.store(applied, Ordering::Relaxed);
+            self.keys.store(keys, Ordering::Release);
+        }
         self.applied.store(applied, Ordering::Release);
+    }
+
+    /// Returns the number of keys at a revision from [`List::applied`], unless a later one has changed that number. The
+    /// acquire load pairs with [`List::publish`]: a reader that sees a later number also sees its later revision.
+    pub(super) fn keys_at(&self, revision: u64) -> Option<u64> {
+        let keys = self.keys.load(Ordering::Acquire);
+        (self.keys_since.load(Ordering::Relaxed) <= revision).then_some(keys)
     }
 
     /// Returns the current epoch. The acquire load pairs with [`List::begin_epoch`]: everything unlinked in an earlier epoch is

@@ -414,8 +414,8 @@ impl Writer {
     }
 
     /// Makes all revisions up to `applied` visible to readers (C-19), then reclaims old versions. If `is_unfinished`, the next entry is partly
-    /// applied, and stays invisible.
-    pub(super) fn publish(&mut self, applied: u64, is_unfinished: bool) {
+    /// applied, and stays invisible. `keys` is the number of keys at `applied`.
+    pub(super) fn publish(&mut self, applied: u64, keys: u64, is_unfinished: bool) {
         assert!(applied >= self.applied, "applied went back from {} to {applied}", self.applied);
         assert!(
             applied + u64::from(is_unfinished) >= self.written,
@@ -424,7 +424,7 @@ impl Writer {
         );
         self.applied = applied;
         self.log.publish();
-        self.list().publish(applied);
+        self.list().publish(applied, keys);
         // Each change leaves at most a version to unlink, a version to free, a node to unlink and a node to free.
         let steps = limits::RECLAIM_STEPS + 4 * mem::take(&mut self.changes);
         self.reclaim(steps);

@@ -183,6 +183,11 @@ impl Pinned<'_> {
         Index(self.state.revision)
     }
 
+    /// Returns the number of keys at this revision, or `None` if that number has changed since the pin began.
+    pub fn keys(&self) -> Option<u64> {
+        self.state.list.keys_at(self.state.revision)
+    }
+
     /// Returns the user table at this revision. Its permissions decide who may read the keys at this revision (C-59).
     pub fn users(&self) -> &Users {
         &self.reader.users

@@ -144,3 +144,19 @@ fn a_listing_that_loses_its_view_begins_again_a_few_times_c70() {
         assert_eq!(left, 0);
     }
 }
+
+#[test]
+fn dbsize_visits_no_key_of_the_only_large_database() {
+    let iterations = |database, thousands| {
+        let mut cluster = MemoryCluster::new(1);
+        fill(&mut cluster, 0, 1 - database, 1);
+        let socket = fill(&mut cluster, 0, database, thousands);
+        let mut iterations = 0;
+        let count = ask_during(&mut cluster, &[socket], "DBSIZE", |_| iterations += 1);
+        assert_eq!(count, [format!(":{}", thousands * 1_000)]);
+        iterations
+    };
+    for database in [0, 1] {
+        assert_eq!(iterations(database, THOUSANDS), iterations(database, 0));
+    }
+}
