@@ -151,6 +151,11 @@ impl Service {
             Completion::TransactionResult { reply_to, revision, results, .. } if reply_to.connection == AUDITED => {
                 (reply_to, removed_keys(results).map(|keys| (AuditResult::Removed(keys), *revision)))
             }
+            Completion::Relayed { reply_to, result: ForwardResult::Many(results) }
+                if reply_to.connection == AUDITED =>
+            {
+                (reply_to, Some((removed_keys(results).map_or(AuditResult::Done, AuditResult::Removed), applied)))
+            }
             Completion::Relayed { reply_to, result } => {
                 (reply_to, of(!matches!(result, ForwardResult::NotExecuted(_))))
             }

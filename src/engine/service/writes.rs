@@ -107,7 +107,7 @@ impl Service {
         self.enqueue(connection, call, user, write, audited)
     }
 
-    /// Like [`Service::submit_as`], for the first of the writes by which a front end removes `range` key by key.
+    /// Like [`Service::submit_as`], for a write that is audited as the removal of `range`.
     pub fn submit_removal(
         &mut self,
         connection: &mut Connection,

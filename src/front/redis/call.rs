@@ -7,7 +7,6 @@ use engine::slow::Ending;
 use protocol::command::Command;
 use protocol::frame::client_frame_bytes_max;
 use protocol::history::HISTORY_LEVEL;
-use protocol::keys::prefix_end;
 use protocol::program::{Instruction, Op, Property, When, INSTRUCTIONS_MAX};
 use protocol::reply::Reason;
 use protocol::{Entry, Sequence, SessionId};
@@ -16,7 +15,6 @@ use super::compiler::Compiler;
 use super::errors::{self, Done, Halt};
 use super::shape::Shape;
 use super::table::{self, Compile, Run};
-use super::timing::FLUSHDB;
 use super::{limits as redis, Awaited, Client, Context, Permit, Scratch, Shared, Step, Taken};
 use crate::resp::{Arguments, Bounds, Malformed, Parser, Skipper, Writer};
 use crate::RequestKind;
@@ -43,8 +41,6 @@ pub(super) struct Call<'c, 't> {
     pub(super) reads: u32,
     /// The name of the first command.
     pub(super) name: &'static str,
-    /// The next write is the first step of FLUSHDB, which is audited.
-    pub(super) begins_flush: bool,
 }
 
 impl Call<'_, '_> {
@@ -267,17 +263,31 @@ impl Call<'_, '_> {
         bytes.clear();
         command.encode(bytes);
         self.client.has_large_write |= bytes.len() > redis::SERIES_BYTES_MAX;
-        self.propose_copying(stored_weight, shape, numbered)?;
+        self.propose_copying(stored_weight, shape, numbered, None)?;
         self.turn.service.charge_result(self.turn.connection, result_bytes);
         Ok(())
     }
 
     /// Proposes the encoded command in the scratch buffer, which copies no stored value.
     pub(super) fn propose(&mut self, shape: &mut Shape, numbered: Numbered) -> Done {
-        self.propose_copying(0, shape, numbered)
+        self.propose_copying(0, shape, numbered, None)
     }
 
-    fn propose_copying(&mut self, stored_weight: usize, shape: &mut Shape, numbered: Numbered) -> Done {
+    /// Proposes an entry of FLUSHDB. The audit log gets a line for it if it has an `audited` range.
+    pub(super) fn propose_removal(&mut self, command: &Command<'_>, audited: Option<Keys<'_>>) -> Done {
+        let stored_weight = self.turn.service.stored_weight(self.turn.connection, command, self.turn.pinned);
+        self.scratch.bytes.clear();
+        command.encode(&mut self.scratch.bytes);
+        self.propose_copying(stored_weight, &mut Shape::Ok, Numbered::default(), audited)
+    }
+
+    fn propose_copying(
+        &mut self,
+        stored_weight: usize,
+        shape: &mut Shape,
+        numbered: Numbered,
+        audited: Option<Keys<'_>>,
+    ) -> Done {
         self.check_not_refused()?;
         let user = self.writer()?;
         let weight = self.scratch.bytes.len() + stored_weight;
@@ -286,12 +296,12 @@ impl Call<'_, '_> {
         }
         let (body, (session, sequence)) = (&self.scratch.bytes, numbered);
         let write = Write { body, checksum: Entry::checksum(body), session, sequence, route: Route::Forward };
-        let call = service::Call { operation: Some(self.name).filter(|name| *name != FLUSHDB), ..self.service_call() };
-        if self.begins_flush {
-            let (from, to) = (self.prefix(), prefix_end(self.prefix()));
-            self.turn.service.submit_removal(self.turn.connection, call, user, write, Keys::Range(from, &to));
-        } else {
-            self.turn.service.submit_as(self.turn.connection, call, user, write);
+        // FLUSHDB stays in the read buffer, and is timed there.
+        let is_flush = audited.is_some() || self.client.flush.is_some();
+        let call = service::Call { operation: (!is_flush).then_some(self.name), ..self.service_call() };
+        match audited {
+            Some(range) => self.turn.service.submit_removal(self.turn.connection, call, user, write, range),
+            None => self.turn.service.submit_as(self.turn.connection, call, user, write),
         }
         let is_muted = self.client.choices.muted > 0;
         let shape = std::mem::take(shape);
@@ -450,6 +460,7 @@ impl Call<'_, '_> {
         let is_alone = self.client.pipeline.is_next_alone(!self.following.is_empty() || self.turn.has_unread);
         halt.write(is_alone, &mut self.out());
         self.client.walk = None;
+        self.client.flush = None;
         // Strangers must not fill the report.
         if let (Halt::Unsupported(refusal), false) = (halt, self.must_log_in()) {
             self.turn.service.report_unsupported(self.turn.connection, &refusal.subject);

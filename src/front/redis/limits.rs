@@ -41,8 +41,8 @@ pub const SUBSCRIPTIONS_MAX: usize = 16;
 pub const DESCRIBED_COMMANDS_MAX: usize = 1024;
 /// Number of databases, as in Redis' default configuration.
 pub const DATABASES: u8 = 16;
-/// The number of keys that one log entry of FLUSHDB removes. Also the number of keys among which RANDOMKEY chooses.
-pub const KEYS_PER_STEP: usize = 1024;
+/// The number of keys among which RANDOMKEY chooses.
+pub const RANDOM_KEYS: usize = 1024;
 /// The numbers of keys that DBSIZE visits, in its database and in the others, before it walks the whole database.
 pub const COUNTED_AT_ONCE: [u64; 3] = [64, 512, 4096];
 /// A command that has lost this many views fails. The store closes a view that holds too many old values.

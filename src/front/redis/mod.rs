@@ -20,6 +20,7 @@ mod connection;
 mod cursors;
 mod databases;
 mod errors;
+mod flush;
 mod info;
 mod keys;
 pub mod limits;
@@ -165,6 +166,7 @@ pub(crate) struct Client {
     watched: ProgramBuilder,
     /// The progress of a command that spans several iterations of the event loop.
     walk: Option<walk::Walk>,
+    flush: Option<flush::Flush>,
     subscriptions: Vec<subscriptions::Subscription>,
     /// The bytes that are charged for `subscriptions`, and for the names in the client list.
     names_charged: usize,
@@ -407,7 +409,6 @@ impl FrontEnd {
             commands: 1,
             reads: 0,
             name: "",
-            begins_flush: false,
         };
         let bounds = call.bounds();
         let parsed = call.client.parser.parse(bytes, bounds, &mut self.line);
@@ -440,9 +441,9 @@ impl Client {
     /// Answers the oldest unanswered command of a connection that is closed for memory. Without one, nothing is sent,
     /// because the client would take it for the reply to a later command.
     pub(crate) fn fail_next_command(&self, why: &str, has_request: bool, out: &mut Vec<u8>) {
-        let text = if !self.writes.is_empty() {
+        let text = if !self.writes.is_empty() || self.flush.is_some() {
             format!("ERR outcome unknown: {why}; the connection is closed, and its commands may have taken effect")
-        } else if has_request && self.walk.is_none() {
+        } else if has_request {
             format!("OOM {why}; not executed, connect again")
         } else {
             return;
@@ -537,8 +538,9 @@ impl Client {
             ForwardResult::NotExecuted(_) => {}
             _ => self.has_unknown_write = matches!(result, ForwardResult::Unknown(_)),
         }
-        if let Some(walk) = &mut self.walk {
-            return walk.removed(result);
+        if let Some(flush) = &mut self.flush {
+            flush.result = Some(result.clone());
+            return;
         }
         if let (Some(database), ForwardResult::One(_) | ForwardResult::Many(_)) = (selects, result) {
             self.choices.database = database;

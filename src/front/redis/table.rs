@@ -10,8 +10,8 @@ use super::shape::Shape;
 use super::strings::read_property;
 use super::subscriptions::Kind::{Channel, Pattern};
 use super::{
-    access, client_list, command, connection, info, keys, missing, scripts, slow_log, strings, subscriptions, topology,
-    transaction, wait, walk, Step,
+    access, client_list, command, connection, flush, info, keys, missing, scripts, slow_log, strings, subscriptions,
+    topology, transaction, wait, walk, Step,
 };
 use crate::requests::RequestKind;
 use crate::resp::Arguments;
@@ -128,7 +128,7 @@ pub(super) static COMMANDS: &[Command] = &[
     row("keys", 2, NONE, Alone(walk::keys)).counted_as(RequestKind::Read),
     row("dbsize", 1, NONE, Alone(walk::dbsize)).counted_as(RequestKind::Read),
     row("randomkey", 1, NONE, Alone(walk::randomkey)).counted_as(RequestKind::Read),
-    row("flushdb", -1, NONE, Alone(walk::flushdb)).counted_as(RequestKind::Write),
+    row("flushdb", -1, NONE, Alone(flush::flushdb)).counted_as(RequestKind::Write),
     row("kv.rev", 2, ONE, Read(|p, a| read_property(p, a, Property::Revision, Shape::Integer))),
     row("kv.cas", 4, ONE, Write(strings::compare_and_set)),
     row("kv.range", -3, NONE, Alone(walk::range)).counted_as(RequestKind::Read),

@@ -1,7 +1,7 @@
 //! Times the command at the front of the read buffer, and makes it wait for its rate limit (C-140, C-142).
 //!
-//! The service times the writes, which leave the buffer when they are submitted. All other commands stay there until
-//! they are answered.
+//! The service times the writes, which leave the buffer when they are submitted. FLUSHDB and all other commands stay
+//! there until they are answered.
 
 use base::time::Time;
 use engine::service::Described;
@@ -14,9 +14,6 @@ use super::{Client, Permit, Step};
 use crate::limits::LIMITED_READ_BYTES;
 use crate::resp::{Arguments, Malformed, Parsed};
 use crate::RequestKind;
-
-/// The only write that stays in the buffer, because it takes many log entries.
-pub(super) const FLUSHDB: &str = "flushdb";
 
 impl Client {
     /// The timer of the commands that were received at this time.
@@ -33,7 +30,7 @@ impl Client {
     pub(super) fn note_halt(&mut self, step: Step, received: Time, now: Time) {
         let phase = match step {
             Step::Needs(_) => return,
-            Step::Waits if self.permit == Permit::Asked || self.walk.is_some() => Phase::Cluster,
+            Step::Waits if self.permit == Permit::Asked || self.flush.is_some() => Phase::Cluster,
             Step::Again if self.walk.is_some() => Phase::Scan,
             _ => Phase::Queue,
         };

@@ -1,4 +1,4 @@
-//! Commands that iterate over a key range in steps of bounded work: SCAN, KEYS, DBSIZE, RANDOMKEY, FLUSHDB, KV.RANGE (C-70, C-73).
+//! Commands that iterate over a key range in steps of bounded work: SCAN, KEYS, DBSIZE, RANDOMKEY, KV.RANGE (C-70, C-73).
 //!
 //! All steps of a command read one revision. That is the current one for as long as the store does not change, so most
 //! commands need no view. A walk whose revision is gone begins again on a view (C-21).
@@ -6,16 +6,13 @@
 use base::account::Shortage;
 use engine::service::ranges::{self, upper_bound};
 use kv::{limits, Item, ViewPinned};
-use protocol::forward::ForwardResult;
 use protocol::keys::prefix_end;
-use protocol::program::{Instruction, Op, When};
 use protocol::Index;
 
-use super::call::{Call, Numbered};
+use super::call::Call;
 use super::compiler::{integer, take, unsigned, Keyword};
 use super::databases::{self, KeyRange};
 use super::errors::{self, Done, Halt};
-use super::shape::Shape;
 use super::{limits as redis, locked, Context, Permit, Step};
 use crate::resp::{glob, Arguments, Version, Writer};
 
@@ -39,21 +36,9 @@ pub(super) struct Walk {
     is_restarted: bool,
     /// The number of views that the command has asked for.
     views: u8,
-    /// The error, if a step of FLUSHDB failed.
-    failure: Option<Halt>,
 }
 
 impl Walk {
-    /// Records the result of one step of FLUSHDB.
-    pub(super) fn removed(&mut self, result: &ForwardResult) {
-        self.failure = match result {
-            ForwardResult::NotExecuted(reason) if self.count == 0 => Some(errors::not_executed(*reason)),
-            ForwardResult::NotExecuted(_) | ForwardResult::Unknown(_) => Some(interrupted()),
-            _ => None,
-        };
-        self.count += 1;
-    }
-
     /// Starts a walk over the keys of the selected database that can match `pattern`, or resumes the command's unfinished walk.
     fn matching(call: &mut Call<'_, '_>, pattern: &[u8]) -> Done<Walk> {
         if pattern.len() > base::limits::KEY_BYTES_MAX {
@@ -268,7 +253,7 @@ pub(super) fn randomkey(call: &mut Call<'_, '_>, _: Arguments<'_>) -> Done {
         if call.scratch.random.below(walk.count as u64) == 0 {
             item.key[walk.prefix_len..].clone_into(&mut chosen);
         }
-        walk.count < redis::KEYS_PER_STEP
+        walk.count < redis::RANDOM_KEYS
     });
     if walk.count > 0 {
         call.out().bulk(chosen);
@@ -277,42 +262,6 @@ pub(super) fn randomkey(call: &mut Call<'_, '_>, _: Arguments<'_>) -> Done {
         call.out().null();
     }
     Ok(())
-}
-
-/// FLUSHDB. Removes a bounded number of keys per log entry, so that flushing a large database does not delay heartbeats.
-pub(super) fn flushdb(call: &mut Call<'_, '_>, mut arguments: Arguments<'_>) -> Done {
-    if arguments.len() > 1 || !arguments.all(|word| matches!(Keyword::of(word).bytes(), b"sync" | b"async")) {
-        return Err(errors::SYNTAX);
-    }
-    if call.prefix().is_empty() && !call.shared.settings.may_flush_db0 {
-        return Err(Halt::unsupported(
-            "FLUSHDB of database 0",
-            "ERR database 0 also holds the keys of native clients; use database 1 to 15, or set redis-flush-db0",
-        ));
-    }
-    let has_begun = call.client.walk.as_ref().is_some_and(|walk| walk.count > 0);
-    if let Some(ended) = call.client.walk.take_if(|walk| walk.next.is_none() || walk.failure.is_some()) {
-        return ended.failure.map_or_else(|| call.ok(), Err);
-    }
-    let mut walk = Walk::matching(call, b"*").map_err(|halt| {
-        if has_begun && !matches!(halt, Halt::Step(_)) {
-            interrupted()
-        } else {
-            halt
-        }
-    })?;
-    let (start, bytes_max) = (walk.next.clone(), call.program_bytes_max() - 2 * base::limits::KEY_BYTES_MAX);
-    let program = &mut call.scratch.program;
-    program.clear();
-    walk.step(call.turn, call.turn.pinned.current(), b"*", |_, item| {
-        program.push(Instruction { key: item.key, op: Op::Remove, when: When::Always, reports: false });
-        program.count() < redis::KEYS_PER_STEP && program.bytes() < bytes_max
-    });
-    call.begins_flush = !has_begun;
-    let proposed =
-        if program.count() == 0 { Ok(()) } else { call.propose_program(&mut Shape::Ok, Numbered::default()) };
-    call.client.walk = Some(if proposed.is_ok() { walk } else { Walk { next: start, ..walk } });
-    proposed.and(Err(Halt::Step(Step::Again)))
 }
 
 /// KV.RANGE from to [LIMIT n]. Replies with one page, read at a single revision, and the first key of the next page.
@@ -340,8 +289,4 @@ pub(super) fn range(call: &mut Call<'_, '_>, mut arguments: Arguments<'_>) -> Do
     };
     out.array(walk.count).raw(&walk.encoded);
     Ok(())
-}
-
-fn interrupted() -> Halt {
-    Halt::failed("ERR outcome unknown: FLUSHDB was interrupted, and may have removed some of the keys; repeat it")
 }

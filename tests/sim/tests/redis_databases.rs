@@ -5,9 +5,11 @@ use engine::limits::VIEW_IDLE_MS;
 use engine::replica::Input;
 use front::redis::Mode;
 use front::Protocol;
+use protocol::forward::ForwardResult;
+use protocol::reply::Reason;
 use support::cluster::{MemoryCluster, Socket};
 use support::resp::{assert_replies, packet};
-use support::rig::replies;
+use support::rig::{replies, Rig};
 
 const REDIS: Protocol = Protocol::Redis(Mode::Plain);
 /// This many thousands of keys take three steps of a walk.
@@ -158,5 +160,57 @@ fn dbsize_visits_no_key_of_the_only_large_database() {
     };
     for database in [0, 1] {
         assert_eq!(iterations(database, THOUSANDS), iterations(database, 0));
+    }
+}
+
+#[test]
+fn flushdb_is_one_entry_and_spares_the_other_databases_c70() {
+    let mut rig = Rig::flushing_db0();
+    let neighbours = "@db @db0/k @db1 @db1. @db10 @db100/k @db16/k @db2 @db90 \u{ff}";
+    neighbours.split(' ').for_each(|key| rig.check(&format!("SET {key} v"), "+OK"));
+    for database in 1..16 {
+        rig.check(&format!("SELECT {database}; MSET  v k v"), "+OK; +OK");
+    }
+    rig.fill("many", 3);
+    for (database, left) in [(15, 38), (1, 36), (0, 26)] {
+        let before = rig.store.applied();
+        rig.check(&format!("SELECT {database}; FLUSHDB; DBSIZE; KEYS *"), "+OK; +OK; :0; []");
+        assert_eq!((rig.store.applied(), rig.store.keys()), (before.next(), left), "C-70: database {database}");
+    }
+    rig.check("SELECT 10; DBSIZE", "+OK; :2");
+}
+
+#[test]
+fn flushdb_at_a_follower_leaves_no_half_of_a_write_c70() {
+    let mut cluster = MemoryCluster::new(3);
+    let writer = fill(&mut cluster, 0, 1, 10);
+    let flusher = fill(&mut cluster, 1, 1, 0);
+    let mut count = 0;
+    let write = |cluster: &mut MemoryCluster| {
+        count += 1;
+        cluster.send(writer, &packet(&[&format!("MSET a{count} v z{count} v")]));
+    };
+    assert_eq!(ask_during(&mut cluster, &[flusher], "FLUSHDB", write), ["+OK"]);
+    cluster.pass(Span::millis(100));
+    let [first, last, old] = ["KEYS a*", "KEYS z*", "KEYS k*"].map(|keys| ask(&mut cluster, flusher, &[keys]));
+    assert_eq!((first.replace('a', "z"), &*old), (last, "[]"));
+}
+
+/// A leader of 0.9.0 refuses ranges while it holds a low feature level.
+#[test]
+fn flushdb_removes_in_parts_what_the_leader_refuses_as_a_whole_c70() {
+    for reason in [Reason::RemovalTooLarge, Reason::Version] {
+        let mut rig = Rig::flushing_db0();
+        rig.range_refusal = Some(reason);
+        rig.fill("many", 20);
+        rig.check("MSET @db10 v @ v; SELECT 1; SET k v; SELECT 2", "+OK; +OK; +OK; +OK");
+        rig.fill(&"long".repeat(100), 5);
+        rig.result = Some(ForwardResult::Unknown(Reason::Deadline));
+        rig.check("FLUSHDB", "-ERR outcome unknown...");
+        rig.result = Some(ForwardResult::NotExecuted(Reason::NoSpace));
+        rig.check("FLUSHDB", "-OOM...not executed...");
+        rig.result = None;
+        rig.check("FLUSHDB; DBSIZE; SELECT 0; DBSIZE; FLUSHDB; DBSIZE", "+OK; :0; +OK; :20002; +OK; :0");
+        assert_eq!(rig.store.keys(), 1);
     }
 }

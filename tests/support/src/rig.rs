@@ -8,7 +8,7 @@ use base::pool::Pool;
 use base::time::{Span, Time};
 use engine::replica::{Completion, Credential, Published, Request, WriteResult};
 use engine::service::{Caller, SizeLimits};
-use front::redis::Mode;
+use front::redis::{self, Mode};
 use front::{Accepted, Connections, Protocol, Settings};
 use kv::sessions::Origin;
 use kv::{Executed, Outcome, Reply, Store};
@@ -30,6 +30,8 @@ pub struct Rig {
     pub log_time: LogTime,
     /// If set, every write gets this result and is not executed.
     pub result: Option<ForwardResult>,
+    /// If set, every removal of a range is refused for this reason.
+    pub range_refusal: Option<Reason>,
     /// If set, every request to serve a read is refused for this reason.
     pub refusal: Option<Reason>,
     /// If set, the server sees more unread input after each packet.
@@ -61,12 +63,19 @@ impl Rig {
     }
 
     pub fn with_credits(credits: u32) -> Rig {
-        Rig::with(Protocol::Redis(Mode::Plain), credits)
+        Rig::with(Protocol::Redis(Mode::Plain), unlimited(credits))
+    }
+
+    /// A rig with the setting `redis-flush-db0`.
+    pub fn flushing_db0() -> Rig {
+        let settings = redis::Settings { may_flush_db0: true, leader_wait: Span::secs(1), ..Default::default() };
+        let redis = Arc::new(redis::Shared::new(settings, Time(0), 0));
+        Rig::with(Protocol::Redis(Mode::Plain), Settings { redis, ..unlimited(CREDITS) })
     }
 
     /// A rig whose store has history, as the etcd port needs.
     pub fn with_history(protocol: Protocol) -> Rig {
-        let (mut rig, mut body) = (Rig::with(protocol, CREDITS), Vec::new());
+        let (mut rig, mut body) = (Rig::with(protocol, unlimited(CREDITS)), Vec::new());
         Command::History(HistoryAction::On).encode(&mut body);
         let (user, session, sequence) = Default::default();
         apply(&mut rig.store, Write { user, session, sequence, body: body.into() }, LogTime(0));
@@ -74,12 +83,12 @@ impl Rig {
     }
 
     pub fn native() -> Rig {
-        Rig::with(Protocol::Native, CREDITS)
+        Rig::with(Protocol::Native, unlimited(CREDITS))
     }
 
-    fn with(protocol: Protocol, credits: u32) -> Rig {
+    fn with(protocol: Protocol, settings: Settings) -> Rig {
         let (store, mut host, pool) = (Store::new(), MemoryHost::default(), Pool::new(1 << 24));
-        let settings = Settings { wall_clock: || WALL_CLOCK_MS, ..unlimited(credits) };
+        let settings = Settings { wall_clock: || WALL_CLOCK_MS, ..settings };
         let published = Arc::new(Published::new(Time(0)));
         published.set_replayed_at(protocol::Index(1));
         let loops = std::array::from_fn(|_| {
@@ -98,13 +107,14 @@ impl Rig {
             store,
             log_time: LogTime(0),
             result: None,
+            range_refusal: None,
             refusal: None,
             has_unread: false,
             may_leave_unanswered: false,
             is_closed: false,
             most_in_flight: 0,
             syncs: 0,
-            credits,
+            credits: settings.credits,
             loops,
             host,
             requests: Vec::new(),
@@ -169,11 +179,13 @@ impl Rig {
                     }
                 }
                 Request::Relay { reply_to, write, .. } => {
-                    let result =
-                        self.result.clone().unwrap_or_else(|| match apply(&mut self.store, write, self.log_time) {
+                    let refusal = self.range_refusal.filter(|_| has_range(&write)).map(ForwardResult::NotExecuted);
+                    let result = refusal.or(self.result.clone()).unwrap_or_else(|| {
+                        match apply(&mut self.store, write, self.log_time) {
                             (_, Some(results)) => ForwardResult::Many(results.to_vec().into()),
                             (executed, None) => executed.result(),
-                        });
+                        }
+                    });
                     Completion::Relayed { reply_to, result }
                 }
                 _ if self.may_leave_unanswered => continue,
@@ -215,6 +227,10 @@ impl Rig {
         let mut words = reply.split_whitespace().map(str::to_owned);
         (words.next().expect("a cursor"), words.collect())
     }
+}
+
+fn has_range(write: &Write) -> bool {
+    Command::decode(&write.body).is_ok_and(|command| command.accesses().any(|access| access.to.is_some()))
 }
 
 fn apply(

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use client::{HistoryAction, Request, Submission, Token, Ttl};
 use protocol::roles::AuthChange;
+use support::resp::{assert_replies, Resp};
 use testkit::wait_for;
 
 use self::generated::Metrics;
@@ -151,6 +152,21 @@ fn history_does_not_fill_a_follower_that_has_less_memory_than_the_leader_c82() {
 }
 
 /// A password's hash takes 19 MiB, which is more than a small node keeps free. Anybody can cause one, with any name.
+#[test]
+fn a_store_that_is_full_of_small_keys_can_be_flushed_c70() {
+    let mut cluster = Cluster::prepare("memory-flush", 1, Setup::default());
+    let port = cluster.ports.redis(0);
+    start_with_flags_within(&mut cluster, 0, (raftkv(), &["--listen-redis", &format!("127.0.0.1:{port}")]), 128);
+    cluster.wait_for_leader();
+    let mut redis = wait_for(LONG, "the Redis port", || Resp::try_connect(port).ok());
+    redis.check("SET kept v; SELECT 1", "+OK; +OK");
+    let mset = |batch: u32| String::from_iter((0..2_000).map(|key| format!(" {batch}.{key} v")));
+    let refusal = (0..).map(|batch| redis.ask(&format!("MSET{}", mset(batch)))).find(|reply| reply != "+OK");
+    assert_replies(&refusal.expect("the store fills up"), "-OOM...");
+    redis.check("FLUSHDB; DBSIZE; SELECT 0; DBSIZE", "+OK; :0; +OK; :1");
+    assert!(cluster.log(0).contains("result=refused"), "the whole was to be too large: {}", cluster.log(0));
+}
+
 #[test]
 fn logins_do_not_take_a_node_over_its_memory_c94() {
     const DENIED: i32 = 7;

@@ -74,18 +74,10 @@ fn the_removal_of_a_range_is_one_line_on_every_port_c141() {
         let node = usize::from(protocol != Protocol::Native);
         let [mut app, mut root] = ["app", "root"].map(|user| Client::connect(&mut cluster, node, protocol, user, 7));
         remove_range(&mut cluster, &mut app);
-        // FLUSHDB lists its keys before it removes them, and takes several entries.
-        let (denied, removed) = if protocol == REDIS { ("read", "") } else { ("remove range", " removed=3000") };
-        let range = r#"key="@db1/" to="@db10""#;
-        assert_eq!(
-            audited(&mut cluster),
-            [format!("user=app address=10.0.0.7:5000 action={denied:?} key=\"@db1/\" result=denied")]
-        );
+        let removal = r#"address=10.0.0.7:5000 action="remove range" key="@db1/""#;
+        assert_eq!(audited(&mut cluster), [format!("user=app {removal} result=denied")]);
         remove_range(&mut cluster, &mut root);
-        assert_eq!(
-            audited(&mut cluster),
-            [format!("user=root address=10.0.0.7:5000 action=\"remove range\" {range} result=done{removed}")]
-        );
+        assert_eq!(audited(&mut cluster), [format!(r#"user=root {removal} to="@db10" result=done removed=3000"#)]);
     }
 }
 
