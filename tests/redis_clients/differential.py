@@ -1,17 +1,21 @@
 """The same random sequences against raftkv and redis-server give the same replies. A difference is shrunk to a short case.
 
 A sequence is sent in one piece, so the order within a pipeline is tested too. Sixteen run at a time, one per database, spread over all nodes.
+A few further sequences use all databases, and run one at a time.
 """
 
 from contextlib import ExitStack
 
 from report import check
-from sequences import KEYS, TIME_STEP, generate
+from sequences import KEYS, TIME_STEP, generate, generate_on_databases
 from servers import PATIENT, Cluster, Redis
 from wire import Connection, encode
 
 DATABASES = 16
 DIFFERENCES_SHOWN = 5
+WORDS_SHOWN = 20
+# One sequence on all databases runs for this many others.
+SEQUENCES_PER_LARGE = 50
 FINAL_STATE = [["MGET", *KEYS], *(["PTTL", key] for key in KEYS)]
 # Commands that return a time, and their units per second.
 TIMES = {"TTL": 1, "EXPIRETIME": 1, "PTTL": 1000, "PEXPIRETIME": 1000, "EVAL of a time": 1000}
@@ -24,6 +28,12 @@ def run(options):
         with check(f"{options.sequences:,} sequences from seed {options.seed} give the replies of redis-server"):
             differences = compare(lanes, range(options.seed, options.seed + options.sequences))
             assert not differences, "\n".join(["", *differences])
+        with check("so do sequences on all databases"):
+            for seed in range(options.seed, options.seed + options.sequences, SEQUENCES_PER_LARGE):
+                lane, steps = lanes[seed % cluster.size], generate_on_databases(seed)
+                lane.send(2, steps)
+                difference = lane.difference()
+                assert not difference, f"differential --seed {seed} --sequences 1:\n{shrink(lane, 2, steps, difference)}"
         with check("all nodes have the same state"):
             cluster.verify()
 
@@ -63,7 +73,7 @@ class Lane:
             if any(getattr(word, "origin", None) == "script 1 of pottery" for word in command):
                 name = "EVAL of a time"
             if not same(name, ours, theirs, queued):
-                lines = [" ".join([words[0], *(f"{word!r:.40}" for word in words[1:])]) for words in self.commands[: index + 1]]
+                lines = [" ".join([words[0], *(f"{word!r:.40}" for word in words[1:WORDS_SHOWN])]) for words in self.commands[: index + 1]]
                 return "\n".join(f"    {line}" for line in [*lines, f"  raftkv: {ours}", f"  redis:  {theirs}"])
             if theirs == ("+", b"QUEUED"):
                 queued.append(name)

@@ -27,6 +27,12 @@ COMMON = """
     TTL key | PTTL key | EXPIRETIME key | PEXPIRETIME key | PERSIST key | PING | PING value | ECHO value | UNWATCH
 """
 OUTSIDE_TRANSACTIONS = "KEYS pattern | SCAN 0 MATCH pattern COUNT 1000 | DBSIZE | FLUSHDB | EXEC | DISCARD"
+# The keys of database 0 lie between those of the others, and DBSIZE and KEYS work differently on many keys.
+ON_DATABASES = """
+    SELECT database | SELECT database | SET neighbour value | SET neighbour value | MSET thousands | DBSIZE | DBSIZE | DBSIZE
+    KEYS *777 | KEYS @* | KEYS ? | FLUSHDB | FLUSHDB ASYNC | FLUSHDB NOW | FLUSHDB SYNC
+"""
+NEIGHBOURS = ["@", "@db1", "@db10", "@db100", "@db16/k", "@db90", "z"]
 SCRIPTS = list(scripts.installed())
 
 
@@ -43,6 +49,13 @@ def generate(seed):
     """A list of steps. A step is a list of commands: one, or a transaction."""
     generator = Generator(seed)
     return [generator.step() for _ in range(generator.randint(3, 16))]
+
+
+def generate_on_databases(seed):
+    """Like `generate`, for a connection that has all databases to itself."""
+    generator = Generator(seed)
+    emptied = [[["SELECT", str(database)], ["FLUSHDB"]] for database in reversed(range(16))]
+    return [*emptied, *(generator.step_on_databases() for _ in range(40))]
 
 
 class Generator(random.Random):
@@ -63,6 +76,15 @@ class Generator(random.Random):
         if self.random() < 0.05:
             queued.append(self.expand(self.choice(["MULTI", "WATCH key", "NONSENSE"])))
         return [*watch, ["MULTI"], *queued, ["EXEC" if self.random() < 0.9 else "DISCARD"]]
+
+    def step_on_databases(self):
+        roll = self.random()
+        if roll < 0.7:
+            return [self.expand(self.choice(forms(ON_DATABASES)))]
+        if roll < 0.8:
+            return [["MULTI"], self.command(), self.expand("SELECT database"), self.command(), [self.choice(["EXEC", "DISCARD"])]]
+        # `step` may return a SCAN, whose pages differ between the servers.
+        return [self.command()]
 
     def command(self):
         name, *arguments = self.expand(self.choice(WITH_LARGE if self.large else WITH_SMALL))
@@ -92,6 +114,16 @@ class Generator(random.Random):
 
     def pairs(self):
         return self.expand("key value " * self.randint(1, 3))
+
+    def database(self):
+        return self.choice([0, 0, 0, 1, 1, 10, 15, 16])
+
+    def neighbour(self):
+        return self.choice(NEIGHBOURS)
+
+    def thousands(self):
+        start = self.randrange(100_000)
+        return [word for number in range(start, start + self.choice([100, 1000, 9000])) for word in (f"many{number}", "v")]
 
     def pattern(self):
         return self.choice(PATTERNS)
