@@ -41,3 +41,5 @@ pub const PROGRESS_INTERVAL_MS: u64 = 5_000;
 pub const BCRYPT_COST: u32 = 10;
 /// The time to live of the lease that a lock or a campaign gets if it names none.
 pub const DEFAULT_LEASE_SECONDS: i64 = 60;
+/// The memory in which an io thread keeps its searches for leaders, for further observers. Some hundred searches fit.
+pub const SHARED_SEARCH_BYTES_MAX: usize = 128 * 1024;

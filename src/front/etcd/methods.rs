@@ -65,7 +65,7 @@ methods! {
     "/v3electionpb.Election/Campaign" "election/campaign" Write Unary(election::campaign) CampaignRequest CampaignResponse;
     "/v3electionpb.Election/Proclaim" "election/proclaim" Write Unary(election::proclaim) ProclaimRequest HeaderResponse;
     "/v3electionpb.Election/Leader" "election/leader" Read Unary(election::leader) LeaderRequest LeaderResponse;
-    "/v3electionpb.Election/Observe" "election/observe" Watch Repeated(election::observe) LeaderRequest LeaderResponse;
+    "/v3electionpb.Election/Observe" "election/observe" Watch Repeated(election::observer::observe) LeaderRequest LeaderResponse;
     "/v3electionpb.Election/Resign" "election/resign" Write Unary(election::resign) ResignRequest HeaderResponse;
     "/etcdserverpb.Cluster/MemberList" "cluster/member/list" Other Unary(cluster::members) MemberListRequest MemberListResponse;
     "/etcdserverpb.Cluster/MemberAdd" "cluster/member/add" Other Unary(cluster::add) MemberAddRequest MemberAddResponse;

@@ -175,6 +175,7 @@ impl FrontEnd {
             stored_weight: 0,
             keeps_value: false,
             random: SplitMix64::new(seed),
+            searches: Default::default(),
         };
         FrontEnd { pool: Pool::new(cells), shared, scratch, counts, is_stopping: false }
     }
@@ -263,12 +264,13 @@ impl FrontEnd {
 
     #[inline]
     pub(crate) fn buffer_bytes(&self) -> usize {
-        self.pool.spare_bytes() + self.scratch.transaction.capacity() + self.scratch.command.capacity()
+        let Scratch { transaction, command, searches, .. } = &self.scratch;
+        self.pool.spare_bytes() + transaction.capacity() + command.capacity() + searches.held()
     }
 
     pub(crate) fn release_buffers(&mut self) {
         self.pool.release_spare();
-        (self.scratch.transaction, self.scratch.command) = Default::default();
+        (self.scratch.transaction, self.scratch.command, self.scratch.searches) = Default::default();
     }
 
     /// Whether an etcd would not be running in this node's place: it has not joined its cluster (C-177), or its disk

@@ -22,6 +22,7 @@ use protocol::transaction::TransactionBuilder;
 use protocol::{Entry, Index, NodeId, RequestId, Sequence, SessionId, UserId};
 
 use crate::etcd::cluster::Header;
+use crate::etcd::election::search::SharedSearches;
 use crate::etcd::kv::keys::KeyRange;
 use crate::etcd::metrics::Cells;
 use crate::etcd::status::{Code, Status};
@@ -87,6 +88,7 @@ pub struct Scratch {
     /// The transaction has a put that keeps the stored value.
     pub keeps_value: bool,
     pub random: SplitMix64,
+    pub searches: SharedSearches,
 }
 
 /// The context of all calls that one connection runs in one turn.

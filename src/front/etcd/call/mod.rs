@@ -150,6 +150,9 @@ impl Call {
             Task::Renewing(_) | Task::Reporting(_) | Task::Saving(_) => return None,
             // A search whose revision is compacted begins again.
             Task::Waiting(_) if !self.has_output() => return None,
+            Task::Observing(observer) if !self.has_output() => {
+                return observer.history_needed_after().filter(|needed| *needed >= floor)
+            }
             Task::Streaming(listing, _) => listing.oldest_revision(),
             _ => self.reply.oldest_revision(),
         };

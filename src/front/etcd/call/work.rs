@@ -8,7 +8,8 @@ use protocol::Index;
 use super::context::{Context, Executed, Halt, Operation};
 use super::reply::Reply;
 use crate::etcd::cluster::Header;
-use crate::etcd::election::Waiter;
+use crate::etcd::election::observer::Observer;
+use crate::etcd::election::{self, Waiter};
 use crate::etcd::kv::listing::Listing;
 use crate::etcd::kv::outcome::Tree;
 use crate::etcd::lease::keep_alive::Renewals;
@@ -66,6 +67,7 @@ pub enum Task {
     /// The hash of the password that the call sets.
     PasswordHashed(Box<PasswordHash>),
     Waiting(Box<Waiter>),
+    Observing(Box<Observer>),
     Watching(Box<Watches>),
     Renewing(Box<Renewals>),
 }
@@ -104,6 +106,7 @@ impl Work {
             Task::Watching(watches) => return watches.respond(number, &response),
             Task::Renewing(renewals) => renewals.respond(number, response),
             Task::Waiting(waiter) => return waiter.respond(&response),
+            Task::Observing(observer) => return observer.respond(&response),
             _ => return false,
         }
         true
@@ -124,7 +127,7 @@ impl Work {
         context.stream = stream;
         match &self.task {
             Task::Watching(watches) => watches.numbers().for_each(|number| context.unsubscribe(number)),
-            Task::Waiting(_) => context.unsubscribe(Waiter::WATCH),
+            Task::Waiting(_) | Task::Observing(_) => context.unsubscribe(election::WATCH),
             _ => {}
         }
         *self = Work::default();
@@ -132,7 +135,10 @@ impl Work {
 
     /// Whether the call has had to wait for a lock or for a leader.
     pub fn is_waiter(&self) -> bool {
-        matches!(&self.task, Task::Waiting(waiter) if waiter.has_waited)
+        match &self.task {
+            Task::Waiting(waiter) => waiter.has_waited,
+            task => matches!(task, Task::Observing(_)),
+        }
     }
 
     /// Whether a stream may be unable to take a further renewal until an earlier one is answered.
@@ -146,6 +152,7 @@ impl Work {
             Task::Watching(watches) => watches.held(),
             Task::Renewing(renewals) => renewals.held(),
             Task::Waiting(waiter) => waiter.held(),
+            Task::Observing(observer) => observer.held(),
             _ => 0,
         }
     }

@@ -95,6 +95,10 @@ impl Span {
         key >= &*self.from && (self.to.is_empty() || key < &*self.to)
     }
 
+    pub fn key_bytes(&self) -> usize {
+        self.from.len() + self.to.len()
+    }
+
     /// The same range in etcd's notation.
     pub fn key_range(&self) -> KeyRange<'_> {
         match self.to.strip_prefix(&*self.from) {

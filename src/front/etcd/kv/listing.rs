@@ -19,8 +19,6 @@ use crate::etcd::wire::{json, Sink};
 
 /// A sort claims its memory in steps of this size, and needs no claim below it.
 const CLAIM_STEP_BYTES: usize = 16 * 1024;
-// The search of a lock holds two keys at most, and so never pauses.
-const _: () = assert!(3 * base::limits::KEY_BYTES_MAX <= CLAIM_STEP_BYTES);
 /// Copying this many bytes for a sort counts like visiting a key.
 const SORTED_BYTES_PER_VISIT: usize = 1024;
 
@@ -154,11 +152,6 @@ impl Options {
         created: [0, i64::MAX],
     };
 
-    /// The first key in `order` among those that were created in this range of revisions.
-    pub fn first(order: Order, created: [i64; 2]) -> Options {
-        Options { limit: 1, order: Some(order), created, ..Options::ALL }
-    }
-
     /// Whether the keys are listed in ascending order, and whatever their revisions.
     pub fn is_plain(&self) -> bool {
         self.order.is_none() && [self.modified, self.created] == [Options::ALL.modified, Options::ALL.created]
@@ -208,11 +201,6 @@ impl Listing {
     /// Whether the limit has cut off keys.
     pub fn has_more(&self) -> bool {
         self.matches > self.options.limit
-    }
-
-    /// The first key of a sorted listing.
-    pub fn first(&self) -> Option<&[u8]> {
-        self.sorted.first().map(Ranked::key)
     }
 
     pub fn held(&self) -> usize {

@@ -64,10 +64,6 @@ impl Sorted {
         self.remaining = std::mem::take(&mut self.collected).into_vec().into_iter().map(Reverse).collect();
     }
 
-    pub fn first(&self) -> Option<&Ranked> {
-        self.remaining.peek().map(|Reverse(first)| first)
-    }
-
     pub fn take_first(&mut self) -> Option<Ranked> {
         self.remaining.pop().map(|Reverse(first)| first)
     }

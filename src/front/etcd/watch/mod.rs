@@ -3,6 +3,7 @@
 //! The service reports only at which revisions a range has changed. The events are read from the history when the stream can take them, so a
 //! stream that is not read holds no events, and delays no other stream of its connection.
 
+pub mod backlog;
 pub mod events;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -11,10 +12,11 @@ use std::sync::Arc;
 use base::time::{Span, Time};
 use engine::limits::FAR_BEHIND_REVISIONS;
 use engine::service::{Refusal, Response};
-use kv::{Cursor, Window};
+use kv::Cursor;
 use protocol::reply::Reason;
 use protocol::Index;
 
+use self::backlog::Backlog;
 use self::events::{Events, Filter};
 use crate::etcd::call::context::{tag, Context, Halt};
 use crate::etcd::call::reply::{List, Reply};
@@ -65,12 +67,7 @@ struct Watch {
     before_start: Index,
     /// The store revision when the watch was created. Earlier revisions may share a reply.
     created: Index,
-    /// The changes before this point have been sent, or do not concern the watch.
-    sent: Cursor,
-    /// The last revision that may have changed the range.
-    changed: Index,
-    /// The part of the unsent revisions that has the range's changes, if that is known.
-    window: Option<Window>,
+    backlog: Backlog,
     /// The time of the next progress notification unless an event comes first, and the watch's time in `quiet`.
     notify_at: Time,
     listed_at: Time,
@@ -88,7 +85,7 @@ impl Watches {
     /// reply is unfinished.
     pub fn history_needed_after(&self, is_replying: bool, floor: Index) -> Option<Index> {
         let due = self.due.iter().filter_map(|number| self.watches.get(number));
-        let behind = due.map(|watch| watch.sent.revision.max(watch.filter.compacted));
+        let behind = due.map(|watch| watch.backlog.sent.revision.max(watch.filter.compacted));
         behind.chain(is_replying.then_some(self.replied_after)).filter(|needed| *needed >= floor).min()
     }
 
@@ -105,7 +102,7 @@ impl Watches {
         self.due
             .front()
             .and_then(|number| self.watches.get(number))
-            .is_some_and(|watch| watch.sent.is_inside_revision())
+            .is_some_and(|watch| watch.backlog.sent.is_inside_revision())
     }
 
     /// The time from which the stream may have a progress reply to send.
@@ -135,16 +132,7 @@ impl Watches {
     pub fn respond(&mut self, number: u32, response: &Response<'_>) -> bool {
         let Some(watch) = self.watches.get_mut(&number) else { return false };
         match response {
-            Response::Events(events) => {
-                if !watch.is_behind() {
-                    let unchanged = events.changed.map_or(events.revision, |(first, _)| first.previous());
-                    watch.sent.revision = watch.sent.revision.max(unchanged);
-                    watch.window = events.window;
-                } else if events.changed.is_some() {
-                    watch.window = watch.window.zip(events.window).map(|(old, new)| Window { last: new.last, ..old });
-                }
-                watch.changed = watch.changed.max(events.changed.unwrap_or_default().1);
-            }
+            Response::Events(events) => watch.backlog.add(events),
             Response::Refused(Refusal::Unavailable { reason, .. }) => {
                 self.has_lost_leader |= *reason == Reason::Deadline;
                 return true;
@@ -166,7 +154,7 @@ impl Watches {
             match self.serve(context, number, reply) {
                 Err(Halt::Failed(status)) if status == Status::COMPACTED => {
                     reply.bytes.truncate(empty);
-                    let sent = self.watches.get(&number).map_or(Index(0), |watch| watch.sent.revision);
+                    let sent = self.watches.get(&number).map_or(Index(0), |watch| watch.backlog.sent.revision);
                     self.cancel(context, number, Index(0), reply);
                     let bounds = context.history()?.bounds();
                     // The two differ only if the history began on an empty store.
@@ -183,7 +171,7 @@ impl Watches {
             self.due.pop_front();
             if let Some(watch) = self.watches.get_mut(&number) {
                 watch.is_due = watch.has_work();
-                match watch.sent.skip {
+                match watch.backlog.sent.skip {
                     0 => self.due.extend(watch.is_due.then_some(number)),
                     _ => self.due.push_front(number),
                 }
@@ -254,7 +242,7 @@ impl Watches {
             0 => current,
             start => Index(start.cast_unsigned() - 1),
         };
-        self.key_bytes += span.from.len() + span.to.len();
+        self.key_bytes += span.key_bytes();
         let filter = Filter {
             span,
             has_puts: !request.filters.contains(messages::Filter::NoPut),
@@ -270,9 +258,7 @@ impl Watches {
             filter: Arc::new(filter),
             before_start,
             created: current,
-            sent: Cursor::after(before_start),
-            changed: current,
-            window: None,
+            backlog: Backlog { sent: Cursor::after(before_start), changed: current, window: None },
             notify_at,
             listed_at: notify_at,
             is_denied: false,
@@ -296,7 +282,7 @@ impl Watches {
 
     fn cancel(&mut self, context: &mut Context<'_>, number: u32, revision: Index, reply: &mut Reply) {
         let Some(Watch { id, listed_at, filter, .. }) = self.watches.remove(&number) else { return };
-        self.key_bytes -= filter.span.from.len() + filter.span.to.len();
+        self.key_bytes -= filter.span.key_bytes();
         self.quiet.remove(&(listed_at, number));
         self.numbers.remove(&id);
         self.measuring.take_if(|_| self.due.front() == Some(&number));
@@ -312,15 +298,15 @@ impl Watches {
         if watch.is_denied {
             return Err(Status::PERMISSION_DENIED.into());
         }
-        if !watch.is_behind() {
+        if !watch.backlog.is_behind() {
             return Ok(());
         }
-        let is_continued = watch.sent.is_inside_revision();
+        let is_continued = watch.backlog.sent.is_inside_revision();
         let (events, up_to) = self.measuring.get_or_insert_with(|| watch.next_events());
         events.measure(context, *up_to)?;
         let (events, _) = self.measuring.take().expect("inserted above");
-        self.replied_after = watch.sent.revision;
-        watch.sent = events.end;
+        self.replied_after = watch.backlog.sent.revision;
+        watch.backlog.sent = events.end;
         if events.bytes > 0 || is_continued {
             // A client may resume after the header's revision, so the header must not name a revision that has further events.
             let revision = if events.bytes > 0 { events.last.min(events.end.revision) } else { events.end.revision };
@@ -361,18 +347,15 @@ impl Watch {
     /// Begins the next reply, and returns the last revision that it may have. A watch that keeps up gets one revision
     /// in each reply, because some programs read only a reply's first event.
     fn next_events(&self) -> (Events, Index) {
-        let is_resuming = self.sent.revision < self.created;
-        let is_far_behind = self.changed.0 - self.sent.revision.0 > FAR_BEHIND_REVISIONS;
-        let events = Events::after(self.sent, self.filter.clone(), self.window, !is_resuming && !is_far_behind);
-        (events, if is_resuming { self.created } else { self.changed })
-    }
-
-    fn is_behind(&self) -> bool {
-        self.sent.revision < self.changed
+        let Backlog { sent, changed, window } = self.backlog;
+        let is_resuming = sent.revision < self.created;
+        let is_far_behind = changed.0 - sent.revision.0 > FAR_BEHIND_REVISIONS;
+        let events = Events::after(sent, self.filter.clone(), window, !is_resuming && !is_far_behind);
+        (events, if is_resuming { self.created } else { changed })
     }
 
     fn has_work(&self) -> bool {
-        self.is_behind() || self.is_denied
+        self.backlog.is_behind() || self.is_denied
     }
 }
 

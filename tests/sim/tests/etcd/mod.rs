@@ -35,6 +35,7 @@ mod load;
 mod logins;
 mod long_calls;
 mod members;
+mod observers;
 mod probes;
 mod proxies;
 mod script;

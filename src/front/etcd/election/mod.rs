@@ -3,6 +3,9 @@
 //! [`protocol::locks`] describes the keys. Every contender but the first watches the key that was created just before its
 //! own. As in etcd, it waits for every key under the name, whatever its form.
 
+pub mod observer;
+pub mod search;
+
 use engine::service::{Refusal, Response};
 use kv::Found;
 use protocol::command::{Command, Operation as Change};
@@ -10,21 +13,25 @@ use protocol::reply::Reason;
 use protocol::transaction::{CompareTarget, Comparison, Condition, Step, TransactionBuilder, Ttl};
 use protocol::{locks, Index, UserId};
 
+use self::search::{Search, Wanted};
 use super::call::context::{Context, Halt, Operation};
 use super::call::reply::{List, Reply};
 use super::call::work::{Task, Work};
 use super::kv::keys::{KeyRange, Span, StoredKey};
-use super::kv::listing::{Listed, Listing, Options, Order};
+use super::kv::listing::{Listed, Listing};
 use super::kv::transaction::{check_sizes, run};
 use super::lease;
 use super::limits::DEFAULT_LEASE_SECONDS;
 use super::messages::{
     CampaignRequest, CampaignResponse, HeaderResponse, LeaderKey, LeaderRequest, LeaderResponse, LockRequest,
-    LockResponse, ProclaimRequest, ResignRequest, SortTarget, UnlockRequest,
+    LockResponse, ProclaimRequest, ResignRequest, UnlockRequest,
 };
 use super::status::Status;
 
-/// A call that looks at the keys of one name.
+/// The number of a call's one watch.
+pub const WATCH: u32 = 1;
+
+/// A call that contends for a name, or asks for its leader.
 #[derive(Default)]
 pub struct Waiter {
     prefix: Span,
@@ -32,10 +39,10 @@ pub struct Waiter {
     has_lease: bool,
     /// The contender's key and user, while the call must remove the key if it fails. That is never the key of an earlier call that holds the lock.
     claim: Option<(Vec<u8>, UserId)>,
-    /// The revision at which the contender's key was created, or at which the leader that an observer has reported last wrote its key.
+    /// The revision at which the contender's key was created.
     revision: Option<Index>,
-    /// A search that takes several turns, and the revision that it reads.
-    search: Option<(Box<Listing>, Index)>,
+    /// A search that takes several turns.
+    search: Option<Search>,
     /// The call waits for a change of the range that it watches.
     is_waiting: bool,
     /// The call has had to wait, so it may stay for any time.
@@ -84,31 +91,20 @@ pub fn resign(context: &mut Context<'_>, request: &[u8], work: &mut Work, reply:
 pub fn leader(context: &mut Context<'_>, request: &[u8], work: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
     work.confirm(context)?;
     let waiter = Waiter::of(&mut work.task, LeaderRequest::decode(request)?.name);
-    let (key, found) = waiter.find(context, None)?.ok_or(Status::NOBODY_ELECTED)?;
-    report_leader(context, StoredKey { key: &key, found }, reply)
-}
-
-/// Reports the leader whenever it or its value has changed.
-pub fn observe(context: &mut Context<'_>, request: &[u8], work: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
-    work.confirm(context)?;
-    let waiter = Waiter::of(&mut work.task, LeaderRequest::decode(request)?.name);
-    if waiter.is_waiting {
-        return Err(Halt::Wait);
-    }
-    context.check_credit()?;
-    let leader = waiter.find(context, None)?;
-    let prefix = waiter.prefix.clone();
-    waiter.wait_for(context, &prefix)?;
-    let (key, found) =
-        leader.filter(|(_, found)| waiter.revision != Some(found.versioned.revision)).ok_or(Halt::Wait)?;
-    waiter.revision = Some(found.versioned.revision);
-    report_leader(context, StoredKey { key: &key, found }, reply)
+    let (key, found) = waiter.find(context, Wanted::Leader)?.ok_or(Status::NOBODY_ELECTED)?;
+    let revision = context.revision();
+    report_leader(context, StoredKey { key: &key, found }, revision, reply)
 }
 
 /// A large value stays in the store until the client can take it, because one change wakes all observers (C-180).
-fn report_leader(context: &mut Context<'_>, leader: StoredKey<'_>, reply: &mut Reply) -> Result<(), Halt> {
-    LeaderResponse::write(&mut reply.bytes).header(&context.header());
-    let listing = Listing::single(leader, context.revision(), Listed::Leader);
+fn report_leader(
+    context: &mut Context<'_>,
+    leader: StoredKey<'_>,
+    revision: Index,
+    reply: &mut Reply,
+) -> Result<(), Halt> {
+    LeaderResponse::write(&mut reply.bytes).header(&context.header_at(revision));
+    let listing = Listing::single(leader, revision, Listed::Leader);
     reply.append(context, List::Keys(listing))
 }
 
@@ -140,7 +136,7 @@ fn contend(
     }
     context.check_password_unchanged()?;
     context.check_credit()?;
-    let before = waiter.find(context, Some(own))?;
+    let before = waiter.find(context, Wanted::Before(own))?;
     context.pinned.found(&key).filter(|found| found.versioned.create_revision == own).ok_or(Status::SESSION_EXPIRED)?;
     if let Some((before, _)) = before {
         waiter.wait_for(context, &KeyRange::single(&before).span())?;
@@ -180,6 +176,11 @@ fn change(
     Ok(executed.held)
 }
 
+fn prefix_of(name: &[u8]) -> Span {
+    let (from, to) = locks::range(name);
+    Span { from, to }
+}
+
 /// Decodes a `LeaderKey` into the condition that its key still exists.
 fn leader_key(bytes: Option<&[u8]>) -> Result<Condition<'_>, Status> {
     let leader = LeaderKey::decode(bytes.ok_or(Status::NO_LEADER_KEY)?)?;
@@ -188,13 +189,9 @@ fn leader_key(bytes: Option<&[u8]>) -> Result<Condition<'_>, Status> {
 }
 
 impl Waiter {
-    /// The number of the call's one watch.
-    pub const WATCH: u32 = 1;
-
     fn of<'t>(task: &'t mut Task, name: &[u8]) -> &'t mut Waiter {
         if let Task::New = task {
-            let (from, to) = locks::range(name);
-            *task = Task::Waiting(Box::new(Waiter { prefix: Span { from, to }, ..Waiter::default() }));
+            *task = Task::Waiting(Box::new(Waiter { prefix: prefix_of(name), ..Waiter::default() }));
         }
         let Task::Waiting(waiter) = task else { unreachable!("set above") };
         waiter
@@ -258,33 +255,31 @@ impl Waiter {
         Ok(*self.revision.insert(context.pinned.found(key).ok_or(Status::SESSION_EXPIRED)?.versioned.create_revision))
     }
 
-    /// Finds the key that was created last before `own`, or without `own` the key that was created first.
-    fn find<'x>(
-        &mut self,
-        context: &mut Context<'x>,
-        own: Option<Index>,
-    ) -> Result<Option<(Vec<u8>, Found<'x>)>, Halt> {
+    /// Finds the wanted key in the current state.
+    fn find<'x>(&mut self, context: &mut Context<'x>, wanted: Wanted) -> Result<Option<(Vec<u8>, Found<'x>)>, Halt> {
         context.check_read(self.prefix.key_range())?;
-        let (order, current) = (Order { by: SortTarget::Create, is_descending: own.is_some() }, context.revision());
-        let options = Options::first(order, [0, own.map_or(i64::MAX, |own| own.0.cast_signed() - 1)]);
-        let (search, searched) = self.search.get_or_insert_with(|| {
-            (Listing::new(vec![(self.prefix.clone(), current)], options, Listed::Range), current)
-        });
-        let is_outdated = *searched < current && own.is_none();
-        let key = match search.measure(context) {
-            Err(Halt::Failed(status)) if status == Status::COMPACTED => None,
-            other => other.map(|()| Some(search.first().map(<[u8]>::to_vec)))?,
-        };
-        self.search = None;
+        let current = context.revision();
+        let search = self.search.get_or_insert_with(|| Search::new(&self.prefix, wanted, current));
+        match search.complete(context, &self.prefix) {
+            Err(Halt::Failed(status)) if status == Status::COMPACTED => {
+                self.search = None;
+                return Err(Halt::Yield);
+            }
+            other => other?,
+        }
         // A search that took several turns shows an earlier state, and is repeated if its result may no longer hold.
-        let Some(key) = key.filter(|key| key.is_some() || !is_outdated).ok_or(Halt::Yield)? else { return Ok(None) };
-        let found = context.pinned.found(&key).filter(|found| options.lists(found)).ok_or(Halt::Yield)?;
-        Ok(Some((key, found)))
+        let search = self.search.take().expect("inserted above");
+        let Some((created, key)) = search.found() else {
+            let may_have_leader_now = wanted == Wanted::Leader && search.revision < current;
+            return if may_have_leader_now { Err(Halt::Yield) } else { Ok(None) };
+        };
+        let found = context.pinned.found(key).filter(|found| found.versioned.create_revision == created);
+        Ok(Some((key.to_vec(), found.ok_or(Halt::Yield)?)))
     }
 
     fn wait_for(&mut self, context: &mut Context<'_>, span: &Span) -> Result<(), Halt> {
         // A new watch replaces the earlier one with the same tag.
-        context.subscribe(Self::WATCH, &span.from, &span.to)?;
+        context.subscribe(WATCH, &span.from, &span.to)?;
         (self.is_waiting, self.has_waited) = (true, true);
         Ok(())
     }
