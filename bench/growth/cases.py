@@ -158,10 +158,10 @@ def watches(node: Node, size: int) -> Work:
     return work
 
 
-def etcd_events(name: str, watch: Callable[[int], bytes], writes: Callable[[int], int], limit: int = OTHERS) -> None:
+def etcd_events(name: str, watch: Callable[[int], bytes], writes: Callable[[int], int]) -> None:
     """One transaction gives each watch one event."""
 
-    @case("etcd", name, limit)
+    @case("etcd", name, OTHERS)
     def prepare(node: Node, size: int) -> Work:
         writer, request = filled(node, 1), transaction(map(put, range(writes(size))))
         watcher = watching(node, [watch(n) for n in range(size)])
@@ -176,7 +176,7 @@ def etcd_events(name: str, watch: Callable[[int], bytes], writes: Callable[[int]
 etcd_events("watches of one key", lambda _: field(1, key(0)), lambda _: 1)
 etcd_events("watches of a key each", lambda n: field(1, key(n)), lambda size: size)
 etcd_events("watches of a prefix each", etcd_range, lambda size: size)
-etcd_events("watches of another range each", lambda n: field(1, key(n)) + field(2, key(n) + b"x"), lambda n: n, 1_024)
+etcd_events("watches of another range each", lambda n: field(1, key(n)) + field(2, key(n) + b"x"), lambda size: size)
 
 
 @case("etcd", "watches of a removed range", OTHERS)

@@ -61,8 +61,9 @@ pub const LEASES_GATHERED_MAX: usize = 64 * 1024;
 
 /// Maximum number of watches per connection.
 pub const WATCHES_PER_CONNECTION_MAX: usize = 1024;
-/// Maximum number of watches per io thread on ranges other than a single key or a prefix. Every change is compared with each such range.
-pub const WATCHES_OF_ODD_RANGES_MAX: usize = 1024;
+/// The number of times that one block of changes may hit ranges other than a key or a prefix, which takes about a millisecond. Beyond it, the
+/// watches of such ranges search the rest of the block themselves, in their turns.
+pub const INTERVAL_HITS_MAX: usize = 32 * 1024;
 /// Bytes of changes at which an event frame is full. The frame still takes the rest of the current revision. The limit is small, so that
 /// even with thousands of lagging watches, each watch gets a frame several times a second.
 pub const WATCH_FRAME_BYTES: usize = 32 * 1024;

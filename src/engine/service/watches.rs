@@ -9,6 +9,7 @@
 mod batch;
 mod by_range;
 mod delivery;
+mod intervals;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -93,7 +94,7 @@ enum Stage {
 struct Hit {
     /// The last revision of the block.
     block: Index,
-    /// The indexes in the block of the first and last matching change.
+    /// No matching change of the block is outside of these indexes.
     first: usize,
     last: usize,
 }
@@ -172,7 +173,7 @@ impl WatchedRange {
 impl Watches {
     /// The memory of all watches. The index has a second copy of the bounds.
     pub(super) fn bytes(&self) -> usize {
-        self.watches.len() * WATCH_BYTES + 2 * self.key_bytes
+        self.watches.len() * WATCH_BYTES + 2 * self.key_bytes + self.index.node_bytes()
     }
 
     /// The memory of the last batch of changes, which is kept for other watches.
@@ -198,8 +199,6 @@ impl Watches {
             "too many watches for this node's memory: use another node, or give this one more memory (client-bytes)"
         } else if !range.revisions_only && of_connection() >= limits::WATCHES_PER_CONNECTION_MAX {
             "too many watches on this connection: open another connection"
-        } else if !self.index.has_capacity(range) {
-            "too many watches of ranges other than one key or a prefix: watch a prefix instead"
         } else {
             return Ok(());
         };

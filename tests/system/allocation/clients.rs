@@ -206,19 +206,20 @@ fn connections_are_charged_and_refused_in_their_protocols_way_c180() {
 
 #[test]
 fn watches_are_charged_and_refused_with_the_setting_c180() {
-    for protocol in [Protocol::Native, Protocol::Etcd] {
+    // The end `x` makes a range that is neither a key nor a prefix.
+    for (protocol, end) in [Protocol::Native, Protocol::Etcd].into_iter().flat_map(|port| [(port, "\0"), (port, "x")]) {
         let mut node = Node::new();
         let mut sockets = Vec::new();
         let mut is_refused = false;
         while !is_refused {
             let watch = |number: u32| {
                 let key = format!("/registry/configmaps/namespace-{}/name-{number:020}", sockets.len());
+                let to = format!("{key}{end}");
                 if protocol == Protocol::Native {
-                    let to = format!("{key}\0");
                     let watch = Watch { from: key.as_bytes(), to: to.as_bytes(), ..Watch::default() };
                     return native(Request::Watch(watch), number.into());
                 }
-                let create = Message::default().with_bytes(1, Message::default().with_bytes(1, key));
+                let create = Message::default().with_bytes(1, Message::default().with_bytes(1, key).with_bytes(2, to));
                 let data = [&[0][..], &(create.0.len() as u32).to_be_bytes(), &create.0].concat();
                 grpc::frame(grpc::DATA, 0, 1, &data)
             };

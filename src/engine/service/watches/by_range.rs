@@ -6,20 +6,20 @@ use std::ops::Bound;
 use kv::Changes;
 use protocol::keys::prefix_end;
 
+use super::intervals::Intervals;
 use super::{WatchId, WatchedRange};
-use crate::limits;
 
 /// Watches grouped by range. Most ranges are a single key or a prefix.
 #[derive(Debug, Default)]
 pub(super) struct ByRange {
     prefixes: BTreeMap<Box<[u8]>, Group>,
     keys: BTreeMap<Box<[u8]>, Group>,
-    others: Vec<(WatchedRange, Group)>,
+    others: Intervals,
 }
 
 /// The watches of one range.
 #[derive(Debug, Default)]
-struct Group {
+pub(super) struct Group {
     watches: usize,
     /// The watches to notify when the range changes: all live watches, and those that fell behind after the range last changed.
     armed: BTreeSet<WatchId>,
@@ -28,24 +28,27 @@ struct Group {
 }
 
 impl ByRange {
-    /// Whether one more watch of this range may be added.
-    pub(super) fn has_capacity(&self, range: &WatchedRange) -> bool {
-        let others = || self.others.iter().map(|(_, group)| group.watches).sum::<usize>();
-        !matches!(range.shape(), Shape::Other) || others() < limits::WATCHES_OF_ODD_RANGES_MAX
+    /// The memory that the index needs beyond the charge for each watch.
+    pub(super) fn node_bytes(&self) -> usize {
+        self.others.node_bytes()
     }
 
     /// Counts a new watch. The watch is not notified of changes until [`ByRange::arm`] is called.
     pub(super) fn add(&mut self, range: &WatchedRange) {
-        self.group(range).watches += 1;
+        if let Some(group) = self.group(range) {
+            group.watches += 1;
+        }
     }
 
     /// Notifies this watch of changes to its range from now on.
     pub(super) fn arm(&mut self, id: WatchId, range: &WatchedRange) {
-        self.group(range).armed.insert(id);
+        if let Some(group) = self.group(range) {
+            group.armed.insert(id);
+        }
     }
 
     pub(super) fn remove(&mut self, id: WatchId, range: &WatchedRange) {
-        let group = self.group(range);
+        let Some(group) = self.group(range) else { return };
         group.armed.remove(&id);
         group.watches -= 1;
         if group.watches > 0 {
@@ -54,34 +57,31 @@ impl ByRange {
         match range.shape() {
             Shape::Key => drop(self.keys.remove(&range.from)),
             Shape::Prefix => drop(self.prefixes.remove(&range.from)),
-            Shape::Other => self.others.retain(|(other, _)| other != range),
+            Shape::Other => self.others.remove(range),
+            Shape::Empty => {}
         }
     }
 
-    /// Calls `report` for each subscribed watch ([`ByRange::arm`]) whose range has changes, with the indexes of the first and last change. The
+    /// Calls `report` for each subscribed watch ([`ByRange::arm`]) whose range has changes, with two indexes that enclose them. The
     /// watch stays subscribed if `report` returns true.
     pub(super) fn each_hit(&mut self, changes: &Changes, mut report: impl FnMut(WatchId, usize, usize) -> bool) {
         let mut firsts = Vec::new();
         for place in 0..changes.len() {
             self.each_group(changes.at(place).key, |group| {
-                if group.hit.is_none() && firsts.last() != Some(&place) {
+                if group.note_hit(place, place) && firsts.last() != Some(&place) {
                     firsts.push(place);
                 }
-                group.hit = Some((group.hit.map_or(place, |(first, _)| first), place));
             });
         }
         for place in firsts {
-            self.each_group(changes.at(place).key, |group| {
-                if let Some((first, last)) = group.hit.take() {
-                    group.armed.retain(|id| report(*id, first, last));
-                }
-            });
+            self.each_group(changes.at(place).key, |group| group.report(&mut report));
         }
+        self.others.each_hit(changes, |group| group.report(&mut report));
     }
 
+    /// Visits the groups of this key and of its prefixes.
     fn each_group(&mut self, key: &[u8], mut visit: impl FnMut(&mut Group)) {
-        let others = self.others.iter_mut().filter(|(range, _)| range.has(key)).map(|(_, group)| group);
-        self.keys.get_mut(key).into_iter().chain(others).for_each(&mut visit);
+        self.keys.get_mut(key).into_iter().for_each(&mut visit);
         // Each prefix of the key is at or before it. It is therefore also a prefix of the last entry that is.
         let mut end = Bound::Included(key);
         while let Some((last, group)) = self.prefixes.range_mut::<[u8], _>((Bound::Unbounded, end)).next_back() {
@@ -95,18 +95,29 @@ impl ByRange {
         }
     }
 
-    /// Returns the range's group, creating an empty one if necessary.
-    fn group(&mut self, range: &WatchedRange) -> &mut Group {
+    /// Returns the range's group, creating an empty one if necessary. A range without keys has none.
+    fn group(&mut self, range: &WatchedRange) -> Option<&mut Group> {
         match range.shape() {
-            Shape::Key => self.keys.entry(range.from.clone()).or_default(),
-            Shape::Prefix => self.prefixes.entry(range.from.clone()).or_default(),
-            Shape::Other => {
-                let place = self.others.iter().position(|(other, _)| other == range).unwrap_or(self.others.len());
-                if place == self.others.len() {
-                    self.others.push((range.clone(), Group::default()));
-                }
-                &mut self.others[place].1
-            }
+            Shape::Key => Some(self.keys.entry(range.from.clone()).or_default()),
+            Shape::Prefix => Some(self.prefixes.entry(range.from.clone()).or_default()),
+            Shape::Other => Some(self.others.group(range)),
+            Shape::Empty => None,
+        }
+    }
+}
+
+impl Group {
+    /// Notes that the changes from `first` to `last` may concern the range. Returns whether no earlier one of the block did.
+    #[inline]
+    pub(super) fn note_hit(&mut self, first: usize, last: usize) -> bool {
+        let earlier = self.hit;
+        self.hit = Some((earlier.map_or(first, |(first, _)| first), last));
+        earlier.is_none()
+    }
+
+    fn report(&mut self, report: &mut impl FnMut(WatchId, usize, usize) -> bool) {
+        if let Some((first, last)) = self.hit.take() {
+            self.armed.retain(|id| report(*id, first, last));
         }
     }
 }
@@ -116,6 +127,7 @@ enum Shape {
     Key,
     Prefix,
     Other,
+    Empty,
 }
 
 impl WatchedRange {
@@ -124,6 +136,7 @@ impl WatchedRange {
             Some((0, rest)) if *rest == *self.from => Shape::Key,
             None if self.from.is_empty() => Shape::Prefix,
             Some(_) if *self.to == *prefix_end(&self.from) => Shape::Prefix,
+            Some(_) if self.to <= self.from => Shape::Empty,
             _ => Shape::Other,
         }
     }

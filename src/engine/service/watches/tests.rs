@@ -436,3 +436,52 @@ fn ledger_with(free_bytes: usize) -> Ledger {
     ledger.count(Share::Connections, &mut 0, ledger.free(Share::Connections) - free_bytes);
     ledger
 }
+
+/// Ranges of every shape come and go, also empty ones and several of the same bounds.
+#[test]
+fn a_change_concerns_exactly_the_watches_whose_ranges_have_its_key_c47() {
+    let (mut rig, mut random) = (Rig::new(), base::random::SplitMix64::new(1));
+    let mut below = |bound: u64| random.below(bound);
+    let mut open = BTreeMap::new();
+    for round in 0..6_000 {
+        let request = below(300);
+        let is_shrinking = round / 1_500 % 2 == 1;
+        if is_shrinking || below(4) == 0 {
+            assert_eq!(rig.watches.end(id(request)), open.remove(&request).is_some());
+        } else {
+            let from = below(40).to_string();
+            let to = if below(8) == 0 { String::new() } else { below(40).to_string() };
+            rig.watch(request, from.as_bytes(), to.as_bytes(), Start::Now);
+            open.insert(request, WatchedRange::of_revisions(from.as_bytes(), to.as_bytes()));
+        }
+        if round % 10 > 0 {
+            continue;
+        }
+        open.keys().for_each(|request| _ = rig.delivered(*request));
+        let key = below(45).to_string();
+        let mut due = rig.write(&[&key]);
+        due.sort_unstable();
+        let concerned = open.iter().filter(|(_, range)| range.has(key.as_bytes()));
+        assert_eq!(due, Vec::from_iter(concerned.map(|(request, _)| id(*request))), "round {round}");
+    }
+    open.into_keys().for_each(|request| assert!(rig.watches.end(id(request))));
+    assert_eq!(rig.watches.bytes(), 0);
+}
+
+#[test]
+fn watches_of_many_overlapping_ranges_get_exactly_their_changes_c47() {
+    const WATCHES: usize = 400;
+    let mut rig = Rig::new();
+    let keys = Vec::from_iter((0..WATCHES).map(|number| format!("{:03}", number * 7 % WATCHES)));
+    let ranges = Vec::from_iter((0..WATCHES).map(|end| format!("{end:03}x")));
+    for (request, to) in (0..).zip(&ranges) {
+        rig.watch(request, b"0", to.as_bytes(), Start::Now);
+    }
+    (0..WATCHES as u64).for_each(|request| _ = rig.delivered(request));
+    const { assert!(WATCHES * WATCHES / 2 > 2 * limits::INTERVAL_HITS_MAX) };
+    assert_eq!(rig.write(&keys).len(), WATCHES);
+    for (request, to) in (0..).zip(&ranges) {
+        let delivered = rig.delivered(request).into_iter().flat_map(|(_, _, keys)| keys);
+        assert!(delivered.eq(keys.iter().filter(|key| *key < to).cloned()), "up to {to}");
+    }
+}

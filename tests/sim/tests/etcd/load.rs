@@ -338,6 +338,23 @@ fn exchange(cluster: &mut MemoryCluster, socket: Socket, calls: &mut Connection)
 }
 
 #[test]
+fn watches_of_any_ranges_are_limited_only_by_memory_c47() {
+    let (mut cluster, mut calls, new) = (MemoryCluster::new(1), Connection::new(), Message::default);
+    let socket = cluster.connect(0, Protocol::Etcd);
+    let stream = calls.open("/etcdserverpb.Watch/Watch", None);
+    for number in 0..2_000 {
+        let range = new().with_bytes(1, format!("{number:04}")).with_bytes(2, format!("{:04}", number + 3));
+        calls.send(stream, &new().with_bytes(1, range));
+    }
+    assert_eq!(exchange(&mut cluster, socket, &mut calls).len(), 2_000);
+    cluster.execute(&Command::Update { key: b"1500", value: b"" });
+    let id = |(_, received)| if let Received::Message(reply) = received { reply.number(2) } else { 0 };
+    let mut notified = Vec::from_iter(exchange(&mut cluster, socket, &mut calls).into_iter().map(id));
+    notified.sort_unstable();
+    assert_eq!(notified, [1_498, 1_499, 1_500]);
+}
+
+#[test]
 fn a_transaction_whose_listings_do_not_fit_is_refused_before_it_writes_c311() {
     let (mut cluster, mut calls) = (MemoryCluster::new(1), Connection::new());
     let new = Message::default;
