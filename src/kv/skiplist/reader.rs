@@ -363,22 +363,46 @@ impl<'a> Range<'a> {
         Some((Item { key, versioned: version.versioned() }, version.ends()))
     }
 
+    /// Like [`Range::next_with_expiry`], but takes back some changes of the range's revision. `is_undone` is asked about
+    /// each key that this revision has changed. The history must have the revision before it.
+    #[inline]
+    pub fn next_undoing(&mut self, mut is_undone: impl FnMut(&[u8]) -> bool) -> Option<(Item<'a>, Expiry)> {
+        loop {
+            let (key, node) = self.next_node()?;
+            // SAFETY: see `intact`.
+            let mut version = node.newest().and_then(|newest| unsafe { newest.at(self.revision, self.intact) });
+            if let Some(changed) = version.filter(|version| version.revision() == self.revision && is_undone(key)) {
+                // SAFETY: see `intact`.
+                version = unsafe { changed.at(self.revision - 1, self.intact) };
+            }
+            if let Some(version) = version.filter(|version| !version.is_tombstone()) {
+                return Some((Item { key, versioned: version.versioned() }, version.ends()));
+            }
+        }
+    }
+
     #[inline]
     fn next_version(&mut self) -> Option<(&'a [u8], VersionRef<'a>)> {
         loop {
-            let node = self.next.filter(|_| self.looked < self.most)?;
-            let key = node.key();
-            if self.to.is_some_and(|to| key >= to) {
-                self.next = None;
-                return None;
-            }
-            self.looked += 1;
-            self.next = node.next(0);
+            let (key, node) = self.next_node()?;
             // SAFETY: see `intact`.
             if let Some(version) = unsafe { node.at(self.revision, self.intact) } {
                 return Some((key, version));
             }
         }
+    }
+
+    #[inline(always)]
+    fn next_node(&mut self) -> Option<(&'a [u8], NodeRef<'a>)> {
+        let node = self.next.filter(|_| self.looked < self.most)?;
+        let key = node.key();
+        if self.to.is_some_and(|to| key >= to) {
+            self.next = None;
+            return None;
+        }
+        self.looked += 1;
+        self.next = node.next(0);
+        Some((key, node))
     }
 }
 

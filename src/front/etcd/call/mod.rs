@@ -153,7 +153,7 @@ impl Call {
             Task::Observing(observer) if !self.has_output() => {
                 return observer.history_needed_after().filter(|needed| *needed >= floor)
             }
-            Task::Streaming(listing, _) => listing.oldest_revision(),
+            Task::Streaming(listing, _) => Some(listing.oldest_revision()),
             _ => self.reply.oldest_revision(),
         };
         // The call may read much later revisions than the compaction revision at its start.

@@ -81,7 +81,7 @@ impl Reply {
     /// The oldest revision at which the reply has yet to read keys.
     pub fn oldest_revision(&self) -> Option<Index> {
         let of_list = |(_, list): &(usize, List)| match list {
-            List::Keys(listing) => listing.oldest_revision(),
+            List::Keys(listing) => Some(listing.oldest_revision()),
             List::Events(_) => None,
         };
         self.gaps.iter().filter_map(of_list).min()

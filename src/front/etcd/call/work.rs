@@ -161,7 +161,7 @@ impl Work {
     pub fn reply_bytes(&self) -> usize {
         match &self.task {
             Task::Listing(listing, _) | Task::Streaming(listing, _) => listing.held(),
-            Task::Replying(tree, _) => tree.root.held(),
+            Task::Replying(tree, _) => tree.held(),
             Task::LeaseKeys(keys, _) => keys.len(),
             _ => 0,
         }

@@ -1,70 +1,171 @@
-//! Finds the keys that a transaction has written before one of its operations. Each of thousands of operations may ask.
+//! The state that an operation sees inside its transaction. Each of thousands of operations may ask.
 
 use std::borrow::Cow;
+use std::cmp::Ordering;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
+use kv::{Found, History, Item, Range};
 use protocol::Index;
 
-use super::keys::{KeyRange, Span};
+use super::keys::{KeyRange, Span, StoredKey};
+use crate::etcd::status::Status;
 
-/// All keys, cut into stretches at the bounds of a transaction's writes. Each stretch has its first key, and the
-/// position of the first write that covers it. A later write of the same keys can only be a removal that finds nothing.
-pub struct FirstWrites<'a> {
-    stretches: Vec<(Cow<'a, [u8]>, Option<usize>)>,
+/// The keys that a transaction has written, cut into stretches at the bounds of its writes.
+pub struct FirstWrites {
+    stretches: Box<[Stretch]>,
     writes: usize,
+    bytes: usize,
 }
 
-impl<'a> FirstWrites<'a> {
+/// The first key of a stretch, and the position of the first write that covers it. A later write of the same keys can
+/// only be a removal that finds nothing. A stretch reaches up to the next one, because for keys that no write covers,
+/// the position makes no difference.
+type Stretch = (Box<[u8]>, usize);
+
+/// The state at a revision, or at a point inside of the transaction that made it.
+#[derive(Clone)]
+pub struct Moment {
+    revision: Index,
+    /// The transaction's writes, and the number of those that have happened.
+    inside: Option<(Arc<FirstWrites>, usize)>,
+}
+
+/// A walk over the keys of a range at a [`Moment`].
+pub struct MomentKeys<'a> {
+    pub range: Range<'a>,
+    later: Option<LaterWrites<'a>>,
+}
+
+/// Tells for ascending keys whether their writes are still to come.
+struct LaterWrites<'a> {
+    /// The first is the stretch of the last key.
+    stretches: &'a [Stretch],
+    earlier: usize,
+}
+
+impl FirstWrites {
     /// `writes` are the executed writes, in their order.
-    pub fn of(writes: &[KeyRange<'a>]) -> FirstWrites<'a> {
+    pub fn of(writes: &[KeyRange<'_>]) -> Arc<FirstWrites> {
         let mut bounds = Vec::with_capacity(2 * writes.len());
         for (position, write) in writes.iter().enumerate().filter(|(_, write)| write.contains(write.key)) {
-            bounds.push((Cow::Borrowed(write.key), Some(position)));
-            bounds.extend(Some(write.to()).filter(|to| !to.is_empty()).map(|to| (to, Some(position))));
+            bounds.push((Cow::Borrowed(write.key), position));
+            bounds.extend(Some(write.to()).filter(|to| !to.is_empty()).map(|to| (to, position)));
         }
         bounds.sort_unstable();
-        // The first bound of a write opens it, and the second closes it.
-        let mut open = BTreeSet::new();
-        for (_, position) in &mut bounds {
-            if !open.insert(*position) {
-                open.remove(position);
+        let (mut stretches, mut open) = (Vec::<Stretch>::new(), BTreeSet::new());
+        for same in bounds.chunk_by(|one, next| one.0 == next.0) {
+            // The first bound of a write opens it, and the second closes it.
+            for (_, position) in same {
+                if !open.insert(*position) {
+                    open.remove(position);
+                }
             }
-            *position = open.first().copied().flatten();
+            stretches.extend(open.first().map(|first| (Box::from(&*same[0].0), *first)));
         }
-        bounds.dedup_by(|later, earlier| {
-            let is_same = later.0 == earlier.0;
-            if is_same {
-                earlier.1 = later.1;
-            }
-            is_same
-        });
-        FirstWrites { stretches: bounds, writes: writes.len() }
+        let bytes =
+            size_of::<FirstWrites>() + stretches.iter().map(|(from, _)| stretch_bytes(from.len())).sum::<usize>();
+        Arc::new(FirstWrites { stretches: stretches.into(), writes: writes.len(), bytes })
     }
 
-    /// Splits a range into the parts that the first `earlier` writes cover, which are read at `revision`, and those that
-    /// only later writes cover, which are read one revision before. The other keys are the same in both, and join a
-    /// neighbour.
-    pub fn split(&self, range: KeyRange<'_>, earlier: usize, revision: Index) -> Vec<(Span, Index)> {
-        let whole = range.span();
-        if earlier >= self.writes {
-            return vec![(whole, revision)];
-        }
-        let first = self.stretches.partition_point(|(from, _)| **from <= *whole.from).saturating_sub(1);
-        let stretches = &self.stretches[first..];
-        let stretches = &stretches[..stretches.partition_point(|(from, _)| whole.to.is_empty() || **from < *whole.to)];
-        let read_at = |position| if position < earlier { revision } else { revision.previous() };
-        let mut written = stretches.iter().filter_map(|(from, position)| Some((from, read_at((*position)?))));
-        let mut parts = vec![(whole, written.next().map_or(revision, |(_, at)| at))];
-        // Before the first write, all parts would be read at the same revision.
-        for (from, at) in written.take_while(|_| earlier > 0) {
-            let (last, last_at) = parts.last_mut().expect("there is a first part");
-            if at != *last_at {
-                let to = std::mem::replace(&mut last.to, from.to_vec());
-                parts.push((Span { from: from.to_vec(), to }, at));
-            }
-        }
-        parts
+    pub fn held(&self) -> usize {
+        self.bytes
     }
+
+    /// The state of a range after the first `earlier` writes of the transaction at `revision`.
+    pub fn moment(self: &Arc<Self>, span: &Span, earlier: usize, revision: Index) -> Moment {
+        if earlier >= self.writes {
+            return Moment::at(revision);
+        }
+        let stretches = from_key(&self.stretches, &span.from);
+        let stretches = &stretches[..stretches.partition_point(|(from, _)| span.to.is_empty() || **from < *span.to)];
+        match stretches {
+            [] => Moment::at(revision),
+            [(_, position)] if *position < earlier => Moment::at(revision),
+            _ if earlier == 0 || stretches.len() == 1 => Moment::at(revision.previous()),
+            _ => Moment { revision, inside: Some((Arc::clone(self), earlier)) },
+        }
+    }
+}
+
+impl Moment {
+    pub fn at(revision: Index) -> Moment {
+        Moment { revision, inside: None }
+    }
+
+    /// The revision, unless the moment is inside of one.
+    pub fn whole_revision(&self) -> Option<Index> {
+        self.inside.is_none().then_some(self.revision)
+    }
+
+    pub fn oldest_revision(&self) -> Index {
+        self.whole_revision().unwrap_or_else(|| self.revision.previous())
+    }
+
+    /// This moment's part of the memory of the writes, which all moments of a transaction share.
+    pub fn held(&self) -> usize {
+        self.inside.as_ref().map_or(0, |(writes, _)| writes.held().div_ceil(Arc::strong_count(writes)))
+    }
+
+    pub fn found<'a>(&self, history: History<'a>, key: &[u8]) -> Result<Option<Found<'a>>, Status> {
+        let is_later = self.later_writes().is_some_and(|mut later| later.has(key));
+        Ok(history.at(if is_later { self.revision.previous() } else { self.revision })?.found(key))
+    }
+
+    /// Begins a walk that visits at most `visits_max` keys.
+    #[inline]
+    pub fn keys<'a>(
+        &'a self,
+        history: History<'a>,
+        (from, to): (&[u8], Option<&'a [u8]>),
+        visits_max: u64,
+    ) -> Result<MomentKeys<'a>, Status> {
+        history.at(self.oldest_revision())?;
+        Ok(MomentKeys {
+            range: history.at(self.revision)?.range(from, to).at_most(visits_max),
+            later: self.later_writes(),
+        })
+    }
+
+    fn later_writes(&self) -> Option<LaterWrites<'_>> {
+        self.inside.as_ref().map(|(writes, earlier)| LaterWrites { stretches: &writes.stretches, earlier: *earlier })
+    }
+}
+
+impl<'a> Iterator for MomentKeys<'a> {
+    type Item = StoredKey<'a>;
+
+    #[inline(always)]
+    fn next(&mut self) -> Option<StoredKey<'a>> {
+        let (Item { key, versioned }, ends) = match &mut self.later {
+            None => self.range.next_with_expiry()?,
+            Some(later) => self.range.next_undoing(|key| later.has(key))?,
+        };
+        Some(StoredKey { key, found: Found { versioned, ends } })
+    }
+}
+
+impl LaterWrites<'_> {
+    #[inline]
+    fn has(&mut self, key: &[u8]) -> bool {
+        // The next changed key is mostly that of the next put, or in the same removed range.
+        match self.stretches.get(1).map(|(from, _)| (**from).cmp(key)) {
+            None | Some(Ordering::Greater) => {}
+            Some(Ordering::Equal) => self.stretches = &self.stretches[1..],
+            Some(Ordering::Less) => self.stretches = from_key(self.stretches, key),
+        }
+        self.stretches[0].1 >= self.earlier
+    }
+}
+
+/// The memory of a stretch whose first key has this length, with the allocator's header.
+pub fn stretch_bytes(key_bytes: usize) -> usize {
+    size_of::<Stretch>() + key_bytes + 24
+}
+
+/// The stretches from that of `key` on.
+fn from_key<'a>(stretches: &'a [Stretch], key: &[u8]) -> &'a [Stretch] {
+    &stretches[stretches.partition_point(|(from, _)| **from <= *key).saturating_sub(1)..]
 }
 
 #[cfg(test)]
@@ -86,13 +187,12 @@ mod tests {
         for writes in triples {
             let first_writes = FirstWrites::of(&writes);
             for (range, earlier) in ranges.iter().flat_map(|range| [0, 1, 2, 3].map(|earlier| (*range, earlier))) {
-                let parts = first_writes.split(range, earlier, Index(9));
-                for key in KEYS {
-                    let mut read = parts.iter().filter(|(span, _)| span.contains(key)).map(|(_, at)| at.0);
-                    let (at, again) = (read.next(), read.next());
-                    let first = writes.iter().position(|write| write.contains(key)).filter(|_| range.contains(key));
-                    let is_right = first.is_none_or(|first| at == Some(if first < earlier { 9 } else { 8 }));
-                    assert!(is_right && at.is_some() == range.contains(key) && again.is_none(), "{writes:?} {range:?}");
+                let moment = first_writes.moment(&range.span(), earlier, Index(9));
+                let mut later = moment.later_writes();
+                for key in KEYS.into_iter().filter(|key| range.contains(key)) {
+                    let Some(first) = writes.iter().position(|write| write.contains(key)) else { continue };
+                    let is_undone = later.as_mut().map_or(moment.revision == Index(8), |later| later.has(key));
+                    assert_eq!(is_undone, first >= earlier, "{writes:?} {range:?}");
                 }
             }
         }

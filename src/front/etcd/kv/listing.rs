@@ -1,10 +1,10 @@
-//! The keys of a range at fixed revisions, filtered, sorted and limited as a `RangeRequest` says. All work is done in bounded steps.
+//! The keys of a range at a fixed moment, filtered, sorted and limited as a `RangeRequest` says. All work is done in bounded steps.
 
 use base::account::Shortage;
-use engine::service::ranges::walk;
-use kv::{upper_bound, Found, Item};
+use kv::{upper_bound, Found, History};
 use protocol::Index;
 
+use super::first_writes::Moment;
 use super::keys::{KeyRange, Span, StoredKey};
 use super::past_revision;
 use super::sorted::{Ranked, Sorted};
@@ -63,13 +63,13 @@ pub enum Listed {
 }
 
 pub struct Listing {
-    /// The parts of the range in ascending order, each with the revision at which it is read.
-    parts: Vec<(Span, Index)>,
+    span: Span,
+    moment: Moment,
     options: Options,
     listed: Listed,
     stage: Stage,
-    /// The part that is being walked, and the key at which the walk continues.
-    position: (usize, Vec<u8>),
+    /// The key at which the walk continues.
+    position: Vec<u8>,
     /// The number of keys in the range, and of those that pass the filters. The latter is exact only up to one above the limit.
     pub count: u64,
     matches: u64,
@@ -168,10 +168,11 @@ impl Options {
 }
 
 impl Listing {
-    pub fn new(parts: Vec<(Span, Index)>, options: Options, listed: Listed) -> Box<Listing> {
-        let position = (0, parts.first().map(|(span, _)| span.from.clone()).unwrap_or_default());
+    pub fn new(span: Span, moment: Moment, options: Options, listed: Listed) -> Box<Listing> {
+        let position = span.from.clone();
         Box::new(Listing {
-            parts,
+            span,
+            moment,
             options,
             listed,
             stage: Stage::Measuring,
@@ -187,10 +188,14 @@ impl Listing {
 
     /// The measured listing of one key, which is `stored` at `revision`.
     pub fn single(stored: StoredKey<'_>, revision: Index, listed: Listed) -> Box<Listing> {
-        let mut listing = Listing::new(vec![(KeyRange::single(stored.key).span(), revision)], Options::ALL, listed);
-        listing.add(stored, revision);
+        let mut listing = Listing::new(KeyRange::single(stored.key).span(), Moment::at(revision), Options::ALL, listed);
+        listing.add(stored);
         listing.stage = Stage::Measured;
         listing
+    }
+
+    pub fn sort_bytes(&self) -> usize {
+        self.sorted.held()
     }
 
     /// The memory of a sort that was too small for a claim.
@@ -204,11 +209,12 @@ impl Listing {
     }
 
     pub fn held(&self) -> usize {
-        let of_part = |(span, _): &(Span, Index)| size_of::<(Span, Index)>() + span.from.len() + span.to.len();
-        size_of::<Listing>()
-            + self.position.1.len()
-            + self.parts.iter().map(of_part).sum::<usize>()
-            + self.sorted.held()
+        Listing::bare_bytes(&self.span) + self.moment.held() + self.sorted.held()
+    }
+
+    /// The memory of a listing of this range, without its sort and its transaction's writes.
+    pub fn bare_bytes(span: &Span) -> usize {
+        size_of::<Listing>() + span.key_bytes() + span.from.len()
     }
 
     /// The most bytes of the next piece, which ends after the key that fills it.
@@ -221,55 +227,51 @@ impl Listing {
         json::conversion_bytes(self.bytes, self.matches.min(self.options.limit) as usize)
     }
 
-    /// The oldest revision at which a part of the range is read.
-    pub fn oldest_revision(&self) -> Option<Index> {
-        self.parts.iter().map(|(_, revision)| *revision).min()
+    pub fn oldest_revision(&self) -> Index {
+        self.moment.oldest_revision()
     }
 
     /// Counts the keys and their size. Yields until that is done. If a sort lacks memory it pauses, and the caller must
     /// drop the listing and wait for its reservation.
     pub fn measure(&mut self, context: &mut Context<'_>) -> Result<(), Halt> {
+        let (span, moment) = (self.span.clone(), self.moment.clone());
         while self.stage != Stage::Measured {
             let allowance = context.allowance()?;
-            let Some((span, revision)) = self.parts.get(self.position.0).cloned() else {
-                self.finish(context);
-                break;
-            };
-            let state = context.history()?.at(revision)?;
             let to = if let Stage::Subtracting { .. } = self.stage { Some(&*span.from) } else { upper_bound(&span.to) };
-            let (mut range, was_measuring) =
-                (state.range(&self.position.1, to).at_most(allowance), self.stage == Stage::Measuring);
+            let mut keys = moment.keys(context.history()?, (&self.position, to), allowance)?;
             let mut is_page_full = false;
             let mut copy_cost = 0;
             let mut postponed_key = None;
             let mut claimed = Ok(());
-            while let Some((Item { key, versioned }, ends)) = range.next_with_expiry() {
-                let stored = StoredKey { key, found: Found { versioned, ends } };
+            if self.stage != Stage::Measuring || self.options.count_only {
+                self.count += keys.by_ref().count() as u64;
+            }
+            for stored in keys.by_ref() {
                 if let Some(order) = self.options.order {
                     if copy_cost >= allowance {
-                        postponed_key = Some(key);
+                        postponed_key = Some(stored.key);
                         break;
                     }
                     let key_bytes = Sorted::cost(order, &stored);
                     copy_cost += (key_bytes / SORTED_BYTES_PER_VISIT) as u64;
-                    claimed = self.claim(context, key_bytes, versioned.value.len());
+                    claimed = self.claim(context, key_bytes, stored.found.versioned.value.len());
                     if claimed.is_err() {
                         break;
                     }
                 }
-                is_page_full = !self.add(stored, revision) && was_measuring;
+                is_page_full = !self.add(stored);
                 if is_page_full {
-                    self.count_rest(key, context);
+                    self.count_rest(stored.key, context);
                     break;
                 }
             }
             // A sort that lacks memory has done its work all the same (C-26).
-            context.scanned(range.looked() + copy_cost + 1);
+            context.scanned(keys.range.looked() + copy_cost + 1);
             claimed?;
-            match postponed_key.or(range.rest()) {
+            match postponed_key.or(keys.range.rest()) {
                 _ if is_page_full => {}
-                Some(key) => self.position.1 = key.to_vec(),
-                None => self.begin_part(self.position.0 + 1),
+                Some(key) => self.position = key.to_vec(),
+                None => self.finish(context),
             }
         }
         Ok(())
@@ -277,10 +279,9 @@ impl Listing {
 
     /// Takes the next key of the walk. Returns false if the page was full before it.
     #[inline]
-    fn add(&mut self, stored: StoredKey<'_>, revision: Index) -> bool {
+    fn add(&mut self, stored: StoredKey<'_>) -> bool {
         self.count += 1;
-        if self.stage != Stage::Measuring || !self.options.lists(&stored.found) || self.count > self.options.candidates
-        {
+        if !self.options.lists(&stored.found) || self.count > self.options.candidates {
             return true;
         }
         self.matches += 1;
@@ -289,7 +290,7 @@ impl Listing {
         self.largest = self.largest.max(encoded_len);
         match self.options.order {
             Some(order) => {
-                let ranked = Ranked::new(order, &stored, revision, encoded_len);
+                let ranked = Ranked::new(order, &stored, encoded_len);
                 self.bytes = self.bytes + encoded_len - self.sorted.insert(ranked, self.has_more());
             }
             None if self.has_more() => return false,
@@ -324,10 +325,9 @@ impl Listing {
 
     /// Chooses how to count the range once its page is full. `key` is the first key after the page, and is already counted.
     fn count_rest(&mut self, key: &[u8], context: &mut Context<'_>) {
-        let (span, revision) = &self.parts[0];
-        let known =
-            context.service.range_counts().nearest(&span.from, &span.to, *revision).filter(|_| self.parts.len() == 1);
-        (self.stage, self.position.1, self.count) = match known {
+        let (Span { from, to }, counts) = (&self.span, context.service.range_counts());
+        let known = self.moment.whole_revision().and_then(|revision| counts.nearest(from, to, revision));
+        (self.stage, self.position, self.count) = match known {
             Some((from, known)) => (Stage::Subtracting { known }, from.to_vec(), 0),
             None => (Stage::Counting, key.to_vec(), self.count - 1),
         };
@@ -337,48 +337,57 @@ impl Listing {
         if let Stage::Subtracting { known } = self.stage {
             self.count = known - self.count;
         }
-        if let (Stage::Counting | Stage::Subtracting { .. }, [(span, revision)]) = (&self.stage, &self.parts[..]) {
-            context.service.range_counts().remember(&span.from, &span.to, *revision, self.count);
+        if let (Stage::Counting | Stage::Subtracting { .. }, Some(revision)) =
+            (self.stage, self.moment.whole_revision())
+        {
+            context.service.range_counts().remember(&self.span.from, &self.span.to, revision, self.count);
         }
         self.stage = Stage::Measured;
         self.sorted.finish();
-        self.begin_part(0);
+        self.position.clone_from(&self.span.from);
     }
 
-    fn begin_part(&mut self, part: usize) {
-        self.position = (part, self.parts.get(part).map(|(span, _)| span.from.clone()).unwrap_or_default());
-    }
-
-    /// Appends the next piece of a measured listing.
+    /// Appends the next piece of a measured listing. The measured keys are missing only if history was turned off and
+    /// on meanwhile.
     pub fn write(&mut self, context: &mut Context<'_>, out: &mut Vec<u8>) -> Result<(), Halt> {
-        let (history, start, mut visited) = (context.history()?, out.len(), 0);
-        let Listing { options, listed, .. } = *self;
+        let (history, start) = (context.history()?, out.len());
         let end = start + self.bytes.min(context.piece_bytes());
-        while out.len() < end && visited < VISITS_PER_STEP {
-            if let Some(ranked) = self.sorted.take_first() {
-                let found = history.at(ranked.revision)?.found(ranked.key()).expect("a past revision does not change");
-                listed.write(&StoredKey { key: ranked.key(), found }.without_value(options.keys_only), out);
-                visited += 4;
-                continue;
-            }
-            let (span, revision) = &self.parts[self.position.0];
-            let revision = base::sabotage!(PiecesShowPresent, *revision, context.revision());
-            let range = history.at(revision)?.range(&self.position.1, upper_bound(&span.to));
-            let walked = walk(range, VISITS_PER_STEP, |Item { key, versioned }, ends| {
-                let (fits, found) = (out.len() < end, Found { versioned, ends });
-                if fits && options.lists(&found) {
-                    listed.write(&StoredKey { key, found }.without_value(options.keys_only), out);
-                }
-                fits
-            });
-            visited += walked.visited + 1;
-            match walked.resume.map(<[u8]>::to_vec) {
-                Some(key) => self.position.1 = key,
-                None => self.begin_part(self.position.0 + 1),
-            }
-        }
+        let visited = match self.options.order {
+            Some(_) => self.write_sorted(history, out, end)?,
+            None => self.write_ascending(history, out, end)?,
+        };
         self.bytes -= out.len() - start;
         context.scanned(visited);
         Ok(())
+    }
+
+    /// Appends keys until `out` has `end` bytes, or for one step. Returns the number of visits.
+    fn write_ascending(&mut self, history: History<'_>, out: &mut Vec<u8>, end: usize) -> Result<u64, Status> {
+        let moment = base::sabotage!(PiecesShowPresent, self.moment.clone(), Moment::at(history.store_revision()));
+        let mut keys = moment.keys(history, (&self.position, upper_bound(&self.span.to)), VISITS_PER_STEP)?;
+        while out.len() < end {
+            let Some(stored) = keys.next() else { break };
+            if self.options.lists(&stored.found) {
+                self.listed.write(&stored.without_value(self.options.keys_only), out);
+            }
+        }
+        match keys.range.rest() {
+            Some(key) => key.clone_into(&mut self.position),
+            None if out.len() < end => return Err(Status::COMPACTED),
+            None => {}
+        }
+        Ok(keys.range.looked() + 1)
+    }
+
+    /// Like [`Listing::write_ascending`], in the order of the sort.
+    fn write_sorted(&mut self, history: History<'_>, out: &mut Vec<u8>, end: usize) -> Result<u64, Status> {
+        let mut visited = 0;
+        while out.len() < end && visited < VISITS_PER_STEP {
+            let ranked = self.sorted.take_first().expect("the keys that are left have the bytes that are left");
+            let found = self.moment.found(history, ranked.key())?.ok_or(Status::COMPACTED)?;
+            self.listed.write(&StoredKey { key: ranked.key(), found }.without_value(self.options.keys_only), out);
+            visited += 4;
+        }
+        Ok(visited)
     }
 }

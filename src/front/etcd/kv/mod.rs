@@ -16,6 +16,7 @@ use protocol::command::Command;
 use protocol::history::HistoryAction;
 use protocol::Index;
 
+use self::first_writes::Moment;
 use self::keys::StoredKey;
 use self::listing::{Listed, Listing, RangeQuery};
 use crate::etcd::call::context::{Context, Halt, Operation};
@@ -112,7 +113,7 @@ fn measure(
     if !matches!(work.task, Task::Listing(..)) {
         let revision = readable(context, request.revision)?;
         work.task = Task::Listing(
-            Listing::new(vec![(request.range.span(), revision)], request.options, Listed::Range),
+            Listing::new(request.range.span(), Moment::at(revision), request.options, Listed::Range),
             context.header(),
         );
     }

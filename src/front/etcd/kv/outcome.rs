@@ -3,10 +3,12 @@
 //! No key is written twice. An operation therefore sees each key either as the transaction has left it, if an earlier operation wrote it, or else
 //! as it was one revision before. Both states are in the history, so replies of any size bypass the Raft thread.
 
+use std::sync::Arc;
+
 use protocol::transaction::{Results, StepResult};
 use protocol::Index;
 
-use super::first_writes::FirstWrites;
+use super::first_writes::{FirstWrites, Moment};
 use super::keys::KeyRange;
 use super::listing::{Listed, Listing, Options};
 use super::transaction::{Request, Transaction};
@@ -37,13 +39,29 @@ pub struct Tree {
     pub root: Node,
     /// The memory of the complete tree, without its sorts.
     pub bytes: usize,
+    sorts: Sorts,
+}
+
+/// The memory of a tree's sorts.
+#[derive(Default)]
+struct Sorts {
+    all: usize,
+    /// That of the complete sorts that are each too small for a claim.
+    unclaimed: usize,
 }
 
 enum Body {
     Range,
     Put,
-    Delete { count: u64 },
-    Transaction { held: bool, nodes: Vec<Node> },
+    Delete {
+        count: u64,
+    },
+    /// The first `measured` nodes need no further turn.
+    Transaction {
+        held: bool,
+        nodes: Vec<Node>,
+        measured: u32,
+    },
 }
 
 struct Builder<'a, 'c, 'x> {
@@ -52,7 +70,9 @@ struct Builder<'a, 'c, 'x> {
     executed: &'a Executed,
     results: Results<'a>,
     /// The executed writes, once a read has needed them.
-    writes: Option<FirstWrites<'a>>,
+    writes: Option<Arc<FirstWrites>>,
+    /// Some listing keeps them.
+    are_writes_kept: bool,
     /// The number of writes before the current operation, and whether they changed a key.
     position: usize,
     has_changed: bool,
@@ -80,6 +100,7 @@ impl Tree {
             executed,
             results,
             writes: None,
+            are_writes_kept: false,
             position: 0,
             has_changed: false,
             bytes: 0,
@@ -89,7 +110,17 @@ impl Tree {
         let mut node = builder.node(root, Some(executed.held))?;
         let bytes = builder.bytes;
         node.set_headers(context, executed.revision, node.has_changed)?;
-        Ok(Tree { root: node, bytes })
+        Ok(Tree { root: node, bytes, sorts: Sorts::default() })
+    }
+
+    pub fn held(&self) -> usize {
+        self.bytes + self.sorts.all
+    }
+
+    /// Measures all listings. Halts like [`Listing::measure`].
+    #[inline]
+    pub fn measure(&mut self, context: &mut Context<'_>) -> Result<(), Halt> {
+        self.root.measure(context, &mut self.sorts)
     }
 }
 
@@ -98,21 +129,21 @@ impl Node {
         self.has_changed
     }
 
-    pub fn held(&self) -> usize {
-        let own = size_of::<Node>() + self.listing.as_ref().map_or(0, |listing| listing.held());
-        own + self.nodes().iter().map(Node::held).sum::<usize>()
-    }
-
-    /// `unclaimed` adds up the sorts that are each too small for a claim.
     #[inline]
-    pub fn measure(&mut self, context: &mut Context<'_>, unclaimed: &mut usize) -> Result<(), Halt> {
-        if let Body::Transaction { nodes, .. } = &mut self.body {
-            return nodes.iter_mut().try_for_each(|node| node.measure(context, unclaimed));
+    fn measure(&mut self, context: &mut Context<'_>, sorts: &mut Sorts) -> Result<(), Halt> {
+        if let Body::Transaction { nodes, measured, .. } = &mut self.body {
+            for node in &mut nodes[*measured as usize..] {
+                node.measure(context, sorts)?;
+                *measured += 1;
+            }
         }
         let Some(listing) = &mut self.listing else { return Ok(()) };
-        listing.measure(context)?;
-        *unclaimed += listing.unclaimed();
-        if *unclaimed > largest_tree(context) {
+        sorts.all -= listing.sort_bytes();
+        let result = listing.measure(context);
+        sorts.all += listing.sort_bytes();
+        result?;
+        sorts.unclaimed += listing.unclaimed();
+        if sorts.unclaimed > largest_tree(context) {
             return Err(Status::SORT_TOO_LARGE.into());
         }
         Ok(())
@@ -207,10 +238,10 @@ impl<'a> Builder<'a, '_, '_> {
                 self.write(range, (wants_previous && count > 0).then_some(Listed::Deleted), count > 0)?,
             ),
             (Request::Transaction(transaction), held) => {
-                (Body::Transaction { held: held == 1, nodes: self.branch(transaction, held == 1)? }, None)
+                (Body::Transaction { held: held == 1, nodes: self.branch(transaction, held == 1)?, measured: 0 }, None)
             }
         };
-        self.bytes += NODE_BYTES + listing.as_ref().map_or(0, |listing| listing.held());
+        self.bytes += NODE_BYTES;
         Ok(Node { header: self.context.header_at(Index(0)), has_changed: self.has_changed, body, listing })
     }
 
@@ -253,11 +284,14 @@ impl<'a> Builder<'a, '_, '_> {
             collect_writes(self.root, Some(held), &mut results.decode(), &mut writes);
             FirstWrites::of(&writes)
         });
-        let parts = match past {
-            None => writes.split(range, self.position, revision),
-            Some(past) => vec![(range.span(), past)],
-        };
-        Ok(Listing::new(parts, options, listed))
+        let span = range.span();
+        let moment = past.map_or_else(|| writes.moment(&span, self.position, revision), Moment::at);
+        self.bytes += Listing::bare_bytes(&span);
+        if moment.whole_revision().is_none() && !self.are_writes_kept {
+            self.are_writes_kept = true;
+            self.bytes += writes.held();
+        }
+        Ok(Listing::new(span, moment, options, listed))
     }
 }
 

@@ -3,8 +3,6 @@
 use std::cmp::{Ordering, Reverse};
 use std::collections::BinaryHeap;
 
-use protocol::Index;
-
 use super::keys::StoredKey;
 use super::listing::Order;
 use crate::etcd::messages::SortTarget;
@@ -28,7 +26,6 @@ pub struct Ranked {
     number: u64,
     /// The key, followed by the value if that is sorted.
     bytes: Box<[u8]>,
-    pub revision: Index,
     encoded_len: u32,
     key_len: u16,
     is_by_key: bool,
@@ -70,7 +67,7 @@ impl Sorted {
 }
 
 impl Ranked {
-    pub fn new(order: Order, stored: &StoredKey<'_>, revision: Index, encoded_len: usize) -> Ranked {
+    pub fn new(order: Order, stored: &StoredKey<'_>, encoded_len: usize) -> Ranked {
         let versioned = &stored.found.versioned;
         Ranked {
             number: match order.by {
@@ -80,7 +77,6 @@ impl Ranked {
                 SortTarget::Mod => versioned.revision.0,
             },
             bytes: [stored.key, sorted_value(order, stored)].concat().into(),
-            revision,
             encoded_len: u32::try_from(encoded_len).expect("a value has far less than 4 GiB"),
             key_len: u16::try_from(stored.key.len()).expect("a key has at most 4 KiB"),
             is_by_key: order.by == SortTarget::Key,

@@ -98,7 +98,7 @@ fn execute(
     work: &mut Work,
     reply: &mut Reply,
 ) -> Result<(), Halt> {
-    let (tree, executed) = match std::mem::take(&mut work.task) {
+    let (mut tree, executed) = match std::mem::take(&mut work.task) {
         Task::Replying(tree, executed) => (*tree, *executed),
         Task::Executed(executed, tree_bytes) => claimed_tree(context, request, work, *executed, tree_bytes)?,
         _ => {
@@ -123,11 +123,11 @@ fn execute(
             }
         }
     };
-    let Tree { mut root, bytes: tree_bytes } = tree;
-    context.check_token().or_else(|status| if root.has_changed() { Ok(()) } else { Err(status) })?;
-    match root.measure(context, &mut 0) {
+    let (has_changed, tree_bytes) = (tree.root.has_changed(), tree.bytes);
+    context.check_token().or_else(|status| if has_changed { Ok(()) } else { Err(status) })?;
+    match tree.measure(context) {
         Ok(()) => {
-            root.write(context, reply).map_err(Halt::while_replying)?;
+            tree.root.write(context, reply).map_err(Halt::while_replying)?;
             // The reply replaces the tree, so it may not wait for its pieces or its conversion either.
             let needed = reply.bytes_to_send(context);
             if needed > PREPAID_BYTES && context.claim_at_most(needed).is_err() {
@@ -138,11 +138,11 @@ fn execute(
         }
         Err(Halt::Paused) => Err(wait_without_tree(work, executed, tree_bytes)),
         Err(Halt::Yield) => {
-            work.task = Task::Replying(Box::new(Tree { root, bytes: tree_bytes }), Box::new(executed));
+            work.task = Task::Replying(Box::new(tree), Box::new(executed));
             Err(Halt::Yield)
         }
         // A transaction that has changed nothing can run again, and then fails only if it names the compacted revision.
-        Err(Halt::Failed(status)) if status == Status::COMPACTED && !root.has_changed() => {
+        Err(Halt::Failed(status)) if status == Status::COMPACTED && !has_changed => {
             context.end_reservation();
             Err(Halt::Yield)
         }

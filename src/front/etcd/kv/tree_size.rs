@@ -4,16 +4,13 @@ use base::account::{Capacity, Share};
 use base::limits::KEY_BYTES_MAX;
 use protocol::Index;
 
-use super::first_writes::FirstWrites;
-use super::keys::{KeyRange, Span};
-use super::listing::{Listed, Listing, Options};
+use super::first_writes::{stretch_bytes, FirstWrites};
+use super::keys::KeyRange;
+use super::listing::Listing;
 use super::outcome::NODE_BYTES;
 use super::transaction::{Request, Transaction};
 use crate::etcd::call::context::Context;
 use crate::etcd::status::{Code, Status};
-
-/// A tree is measured up to this many times the size that fits, because a full measure can take the square of its size.
-const MEASURED_TIMES: usize = 8;
 
 /// The numbers of a transaction's operations, in all its branches.
 #[derive(Clone, Copy, Default)]
@@ -37,35 +34,37 @@ pub fn check(
     request_bytes: usize,
     largest: usize,
 ) -> Result<(), Status> {
-    // A listing has at most one part more than there are writes. Each part has two keys, and the listing one more.
-    let part = size_of::<(Span, Index)>() + 3 * (request_bytes.min(KEY_BYTES_MAX) + 1);
-    let listing = size_of::<Listing>() + (operations.writes + 1) * part;
-    if (operations.all + 1) * NODE_BYTES + operations.listings * listing <= largest {
+    // A listing has three keys, and a write begins at most two stretches.
+    let key = request_bytes.min(KEY_BYTES_MAX) + 1;
+    let listings = operations.listings * (size_of::<Listing>() + 3 * key);
+    let writes = size_of::<FirstWrites>() + 2 * operations.writes * stretch_bytes(key);
+    let kept_writes = if operations.listings > 0 { writes } else { 0 };
+    if (operations.all + 1) * NODE_BYTES + listings + kept_writes <= largest {
         return Ok(());
     }
-    let bytes =
-        transaction.possible_branches().map(|is_success| measure(transaction, is_success, MEASURED_TIMES * largest));
+    let bytes = transaction.possible_branches().map(|is_success| measure(transaction, is_success));
     match bytes.max().unwrap_or(0) {
         bytes if bytes <= largest => Ok(()),
-        bytes => Err(refusal(bytes, largest)),
+        bytes => Err(refusal(bytes)),
     }
 }
 
-/// The size of a branch's tree, as if nested transactions ran both of theirs. It stops counting above `enough`.
+/// The size of a branch's tree, as if nested transactions ran both of theirs.
 #[cold]
-fn measure(transaction: Transaction<'_>, is_success: bool, enough: usize) -> usize {
+fn measure(transaction: Transaction<'_>, is_success: bool) -> usize {
     let mut requests = Vec::new();
     flatten(transaction, is_success, &mut requests);
-    let written = |request: &Request<'_>| ranges(request).0.is_some();
     let writes = FirstWrites::of(&Vec::from_iter(requests.iter().filter_map(|request| ranges(request).0)));
-    let (mut bytes, mut position) = ((requests.len() + 1) * NODE_BYTES, 0);
-    for request in &requests {
-        if let Some(listed) = ranges(request).1.filter(|_| bytes <= enough) {
-            bytes += Listing::new(writes.split(listed, position, Index(1)), Options::ALL, Listed::Range).held();
+    let mut bytes = (requests.len() + 1) * NODE_BYTES;
+    let (mut position, mut are_writes_kept) = (0, false);
+    for (written, listed) in requests.iter().map(ranges) {
+        if let Some(span) = listed.map(KeyRange::span) {
+            bytes += Listing::bare_bytes(&span);
+            are_writes_kept |= writes.moment(&span, position, Index(1)).whole_revision().is_none();
         }
-        position += usize::from(written(request));
+        position += usize::from(written.is_some());
     }
-    bytes
+    bytes + if are_writes_kept { writes.held() } else { 0 }
 }
 
 fn flatten<'a>(transaction: Transaction<'a>, is_success: bool, requests: &mut Vec<Request<'a>>) {
@@ -89,13 +88,12 @@ fn ranges<'a>(request: &Request<'a>) -> (Option<KeyRange<'a>>, Option<KeyRange<'
 }
 
 #[cold]
-fn refusal(bytes: usize, largest: usize) -> Status {
+fn refusal(bytes: usize) -> Status {
     let is_enough = |mib: &u64| Capacity::of(mib << 20).reply_bytes / 2 >= bytes as u64;
     let mib = (1..).find(is_enough).expect("an account grows without a limit");
-    let more = if bytes > MEASURED_TIMES * largest { " or more" } else { "" };
     let why = format!(
         "raftkv: the transaction lists too many keys and ranges for this node's memory, and was not executed: split it, \
-         leave out prev_kv, or add memory and raise client-bytes to {mib}MiB{more}"
+         leave out prev_kv, or add memory and raise client-bytes to {mib}MiB"
     );
     Status::new(Code::ResourceExhausted, why)
 }

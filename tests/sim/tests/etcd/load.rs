@@ -337,6 +337,30 @@ fn exchange(cluster: &mut MemoryCluster, socket: Socket, calls: &mut Connection)
     received
 }
 
+/// A `TxnRequest` with these operations.
+fn branch(operations: impl Iterator<Item = Message>) -> Message {
+    operations.fold(Message::default(), |all, one| all.with_bytes(2, one))
+}
+
+#[test]
+fn counts_between_scattered_puts_need_no_memory_for_each_put_c91() {
+    const PUTS: u64 = 900;
+    let (mut cluster, mut calls, new) = (MemoryCluster::new(1), Connection::new(), Message::default);
+    cluster.nodes[0].replica.published().clients.set_limit(16 << 20);
+    let put = |number: u64| new().with_bytes(2, new().with_bytes(1, format!("k{:03}", number * 7_919 % PUTS)));
+    let count = || new().with_bytes(1, new().with_bytes(1, "k").with_bytes(2, "l").with_number(9, 1));
+    let pairs = |list: u64| (30 * list..30 * (list + 1)).flat_map(|number| [put(number), count()]);
+    let socket = cluster.connect(0, Protocol::Etcd);
+    calls.call("/etcdserverpb.KV/Txn", &branch((0..PUTS / 30).map(|list| new().with_bytes(4, branch(pairs(list))))));
+    let reply = match exchange(&mut cluster, socket, &mut calls).remove(0) {
+        (_, Received::Message(reply)) => reply,
+        (_, Received::Status(_, text)) => panic!("{text}"),
+    };
+    let operations = reply.all(3).flat_map(|list| Vec::from_iter(list.nested(4).all(3)));
+    let counts = operations.skip(1).step_by(2).map(|operation| operation.nested(1).number(4));
+    assert_eq!(Vec::from_iter(counts), Vec::from_iter(1..=PUTS));
+}
+
 #[test]
 fn watches_of_any_ranges_are_limited_only_by_memory_c47() {
     let (mut cluster, mut calls, new) = (MemoryCluster::new(1), Connection::new(), Message::default);
@@ -358,11 +382,11 @@ fn watches_of_any_ranges_are_limited_only_by_memory_c47() {
 fn a_transaction_whose_listings_do_not_fit_is_refused_before_it_writes_c311() {
     let (mut cluster, mut calls) = (MemoryCluster::new(1), Connection::new());
     let new = Message::default;
-    // Each read has a part for each key, because it comes after every second put.
-    let put = |number: usize| new().with_bytes(2, new().with_bytes(1, format!("k{number:02}{}", "-".repeat(1_000))));
-    let read = || new().with_bytes(1, new().with_bytes(1, "k").with_bytes(2, "l").with_number(9, 1));
-    let operations = (0..64).step_by(2).map(put).chain((0..64).map(|_| read())).chain((1..64).step_by(2).map(put));
-    let request = operations.fold(new(), |all, one| all.with_bytes(2, one));
+    // The listing of each previous value has three copies of its key.
+    let key = |number: usize| format!("k{number:03}{}", "-".repeat(4_000));
+    let put = |number: usize| new().with_bytes(2, new().with_bytes(1, key(number)).with_number(4, 1));
+    let nested = |list: usize| new().with_bytes(4, branch((60 * list..60 * (list + 1)).map(put)));
+    let request = branch((0..4).map(nested));
     let mut attempt = |cluster: &mut MemoryCluster, mib: u64| {
         cluster.nodes[0].replica.published().clients.set_limit(mib << 20);
         calls = Connection::new();
@@ -374,7 +398,7 @@ fn a_transaction_whose_listings_do_not_fit_is_refused_before_it_writes_c311() {
     assert!(code == 8 && text.contains("was not executed") && cluster.nodes[0].replica.store().keys() == 0, "{text}");
     let needed = text.rsplit_once(" to ").and_then(|(_, size)| size.strip_suffix("MiB")?.parse().ok()).expect(&text);
     assert_eq!(attempt(&mut cluster, needed), (0, String::new()));
-    assert_eq!(cluster.nodes[0].replica.store().keys(), 64);
+    assert_eq!(cluster.nodes[0].replica.store().keys(), 240);
 }
 
 #[test]
