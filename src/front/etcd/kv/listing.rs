@@ -11,11 +11,11 @@ use super::sorted::{Ranked, Sorted};
 use crate::etcd::call::context::{Context, Halt};
 use crate::etcd::limits::VISITS_PER_STEP;
 use crate::etcd::messages::{
-    DeleteRangeResponse, LeaderResponse, PutResponse, RangeRequest, RangeResponse, SortOrder, SortTarget,
+    DeleteRangeResponse, KeyValue, LeaderResponse, PutResponse, RangeRequest, RangeResponse, SortOrder, SortTarget,
 };
 use crate::etcd::status::Status;
 use crate::etcd::wire::table::View;
-use crate::etcd::wire::{json, Sink};
+use crate::etcd::wire::{json, Encode, Sink};
 
 /// A sort claims its memory in steps of this size, and needs no claim below it.
 const CLAIM_STEP_BYTES: usize = 16 * 1024;
@@ -131,7 +131,7 @@ impl<'a> RangeQuery<'a> {
 
 impl Listed {
     #[inline]
-    fn write(self, stored: &StoredKey<'_>, out: &mut impl Sink) {
+    fn write(self, stored: &impl Encode<Message = KeyValue>, out: &mut impl Sink) {
         match self {
             Listed::Range => _ = RangeResponse::write(out).kvs(stored),
             Listed::Overwritten => _ = PutResponse::write(out).prev_kv(stored),
@@ -290,7 +290,7 @@ impl Listing {
         self.largest = self.largest.max(encoded_len);
         match self.options.order {
             Some(order) => {
-                let ranked = Ranked::new(order, &stored, encoded_len);
+                let ranked = Ranked::new(order, &stored, self.count, encoded_len);
                 self.bytes = self.bytes + encoded_len - self.sorted.insert(ranked, self.has_more());
             }
             None if self.has_more() => return false,
@@ -353,7 +353,7 @@ impl Listing {
         let (history, start) = (context.history()?, out.len());
         let end = start + self.bytes.min(context.piece_bytes());
         let visited = match self.options.order {
-            Some(_) => self.write_sorted(history, out, end)?,
+            Some(order) => self.write_sorted(order, history, out, end)?,
             None => self.write_ascending(history, out, end)?,
         };
         self.bytes -= out.len() - start;
@@ -380,12 +380,25 @@ impl Listing {
     }
 
     /// Like [`Listing::write_ascending`], in the order of the sort.
-    fn write_sorted(&mut self, history: History<'_>, out: &mut Vec<u8>, end: usize) -> Result<u64, Status> {
-        let mut visited = 0;
+    fn write_sorted(
+        &mut self,
+        order: Order,
+        history: History<'_>,
+        out: &mut Vec<u8>,
+        end: usize,
+    ) -> Result<u64, Status> {
+        let (Listing { listed, moment, sorted, options, .. }, mut visited) = (self, 0);
         while out.len() < end && visited < VISITS_PER_STEP {
-            let ranked = self.sorted.take_first().expect("the keys that are left have the bytes that are left");
-            let found = self.moment.found(history, ranked.key())?.ok_or(Status::COMPACTED)?;
-            self.listed.write(&StoredKey { key: ranked.key(), found }.without_value(self.options.keys_only), out);
+            let write = |ranked: Ranked<&[u8]>| {
+                if order.by == SortTarget::Value {
+                    listed.write(&ranked.copied(options.keys_only), out);
+                } else {
+                    let found = moment.found(history, ranked.key())?.ok_or(Status::COMPACTED)?;
+                    listed.write(&StoredKey { key: ranked.key(), found }.without_value(options.keys_only), out);
+                }
+                Ok::<(), Status>(())
+            };
+            sorted.take_first(write).expect("the keys that are left have the bytes that are left")?;
             visited += 4;
         }
         Ok(visited)
