@@ -204,7 +204,8 @@ impl Call {
             false => Share::Unasked,
         };
         held[request_share as usize] += self.inbox.held().saturating_sub(INCLUDED_BYTES / 2);
-        let reply = self.reply.held() + self.work.reply_bytes() + self.collected.as_ref().map_or(0, Vec::capacity);
+        let converted = self.conversion.as_ref().map_or(0, |conversion| conversion.held());
+        let reply = self.reply.held() + self.work.reply_bytes() + converted;
         held[Share::Replies as usize] = reply.saturating_sub(INCLUDED_BYTES / 2 + self.reservation.bytes());
         for share in Share::ALL {
             holder.count(share, &mut self.charges.bytes[share as usize], held[share as usize]);

@@ -3,6 +3,7 @@
 pub mod admission;
 pub mod charges;
 pub mod context;
+mod conversion;
 pub mod headers;
 pub mod inbox;
 pub mod open;
@@ -11,7 +12,7 @@ pub mod reply;
 mod timing;
 pub mod work;
 
-use base::account::{Reservation, Share, Shortage, LIGHT_BYTES, PREPAID_BYTES};
+use base::account::{Reservation, Share, PREPAID_BYTES};
 use base::time::Time;
 use engine::service::Identity;
 use engine::slow::{Ending, Timer};
@@ -19,6 +20,7 @@ use protocol::Index;
 
 use self::charges::Charges;
 use self::context::{Context, Halt, Operation};
+use self::conversion::Conversion;
 use self::headers::Headers;
 use self::inbox::{Inbox, PREFIX_BYTES};
 use self::reply::Reply;
@@ -57,8 +59,8 @@ pub struct Call {
     /// The store's revision when the call began to wait for its client or its connection.
     waits_from: Option<Index>,
     reply: Reply,
-    /// The protobuf of a reply that is being collected for its conversion to JSON.
-    collected: Option<Vec<u8>>,
+    /// The reply is being converted to JSON.
+    conversion: Option<Box<Conversion>>,
     /// The reply is the call's last.
     is_answered: bool,
     has_head: bool,
@@ -104,7 +106,7 @@ impl Call {
         self.inbox.clear();
         self.reply.clear();
         (self.code, self.has_large_reply) = (None, false);
-        (self.failure, self.login, self.collected, self.stalled_since, self.moved) = Default::default();
+        (self.failure, self.login, self.conversion, self.stalled_since, self.moved) = Default::default();
         (self.is_answered, self.has_head, self.is_mid_message, self.is_ready, self.is_held) = Default::default();
         self.pace = Pace::default();
         self.compacted = None;
@@ -173,8 +175,8 @@ impl Call {
             self.send_head(GRPC, outlet);
         }
         loop {
-            if let Some(method) = self.method.filter(|_| self.collected.is_some()) {
-                self.convert(context, method)?;
+            if self.conversion.is_some() {
+                self.convert(context)?;
             }
             self.send(context, outlet)?;
             if self.is_answered {
@@ -218,7 +220,7 @@ impl Call {
         self.deadline = None;
         // A further error can only reset the stream.
         self.login.get_or_insert(Identity::NONE);
-        (self.collected, self.is_answered, self.is_mid_message) = (None, true, true);
+        (self.conversion, self.is_answered, self.is_mid_message) = (None, true, true);
         self.run(context, outlet)
     }
 
@@ -245,7 +247,7 @@ impl Call {
                 .ok_or(Status::REPLY_ABOVE_2_GIB)?;
             self.reply.bytes[1..PREFIX_BYTES].copy_from_slice(&length.to_be_bytes());
         } else if !matches!(method.shape, Shape::Page(..)) {
-            self.collected = Some(Vec::new());
+            self.conversion = Some(Box::default());
         }
         Ok(())
     }
@@ -297,36 +299,11 @@ impl Call {
         Ok(())
     }
 
-    /// Collects the reply, and replaces it with its JSON.
-    fn convert(&mut self, context: &mut Context<'_>, method: &Method) -> Result<(), Halt> {
-        let collected = self.collected.get_or_insert_default();
-        if collected.capacity() == 0 {
-            // The estimate is high, so only the exact size below may find the reply too large.
-            let largest = context.service.ledger.largest(Share::Replies);
-            let length = self.reply.len();
-            let estimate = self.reply.conversion_bytes(context).min(largest).max(length);
-            claim_for_json(context, estimate, length, self.reply.held())?;
-            collected.reserve_exact(length);
-        }
-        while !self.reply.is_empty() {
-            let bytes = self.reply.next(context).map_err(Halt::while_replying)?;
-            collected.extend_from_slice(bytes);
-            let taken = bytes.len();
-            self.reply.take(taken);
-        }
-        self.reply.clear();
-        let (before, after) = if method.is_stream() { (r#"{"result":"#, "}\n") } else { ("", "\n") };
-        let json_bytes = before.len() + json::encoded_len_max(collected, (method.reply)()) + after.len();
-        let needed = collected.len() + json_bytes;
-        if needed > context.reservation.bytes() + LIGHT_BYTES {
-            claim_for_json(context, needed, collected.len(), collected.len())?;
-        }
-        self.reply.bytes.reserve_exact(json_bytes);
-        self.reply.bytes.extend(before.bytes());
-        json::encode(collected, (method.reply)(), &mut self.reply.bytes);
-        self.reply.bytes.extend(after.bytes());
-        debug_assert!(self.reply.bytes.len() <= json_bytes);
-        self.collected = None;
+    /// Replaces the reply with its JSON.
+    fn convert(&mut self, context: &mut Context<'_>) -> Result<(), Halt> {
+        let Some((conversion, method)) = self.conversion.as_mut().zip(self.method) else { return Ok(()) };
+        conversion.run(context, method, &mut self.reply)?;
+        self.conversion = None;
         self.reservation = Reservation::default();
         self.count(&mut context.holder());
         context.end_reservation();
@@ -399,13 +376,4 @@ impl Call {
             outlet.transport.send_head(self.stream, head, outlet.out);
         }
     }
-}
-
-/// Claims `bytes` in all for the conversion of a reply of `length` bytes, which holds `held` bytes already.
-fn claim_for_json(context: &mut Context<'_>, bytes: usize, length: usize, held: usize) -> Result<(), Halt> {
-    context.claim(bytes).map_err(|shortage| match shortage {
-        Shortage::Waits if context.may_wait_with(held) => Halt::Paused,
-        Shortage::Waits | Shortage::Lost => Status::REPLY_NOT_HELD.into(),
-        Shortage::TooLarge(bytes_max) => Status::reply_too_large(length, bytes_max).into(),
-    })
 }

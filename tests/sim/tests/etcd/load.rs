@@ -378,6 +378,28 @@ fn watches_of_any_ranges_are_limited_only_by_memory_c47() {
     assert_eq!(notified, [1_498, 1_499, 1_500]);
 }
 
+/// Measuring and collecting these keys takes two iterations each.
+#[test]
+fn the_conversion_of_a_large_reply_takes_turns_c26() {
+    let mut cluster = MemoryCluster::new(1);
+    for batch in 0..4 {
+        let mut builder = TransactionBuilder::default();
+        let keys = Vec::from_iter((0..4_000).map(|number| format!("k/{batch}/{number}")));
+        let put = |key: &String| builder.then(Step::change(Operation::Update { key: key.as_bytes(), value: b"" }));
+        assert!(keys.iter().all(put));
+        cluster.execute(&Command::Transaction(builder.transaction()));
+    }
+    let (socket, body) = (cluster.connect(0, Protocol::Etcd), r#"{"key":"aw==","range_end":"bA=="}"#);
+    let request = format!("POST /v3/kv/range HTTP/1.1\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+    cluster.send(socket, request.as_bytes());
+    (0..10).for_each(|_| _ = cluster.run(0));
+    assert_eq!(cluster.receive(socket).len(), 0);
+    cluster.pass(Span::secs(1));
+    let response = String::from_utf8(cluster.receive(socket)).expect("text");
+    assert_eq!(response.matches(r#"{"key":"#).count(), 16_000);
+    assert!(response.ends_with("}],\"count\":\"16000\"}\n"));
+}
+
 #[test]
 fn a_transaction_whose_listings_do_not_fit_is_refused_before_it_writes_c311() {
     let (mut cluster, mut calls) = (MemoryCluster::new(1), Connection::new());

@@ -1,18 +1,18 @@
 //! Converts the gateway's JSON to and from protobuf, by the rules of proto3's JSON mapping.
 
+pub mod encoder;
+
 use std::fmt;
-use std::io::Write as _;
 
 use base64::alphabet::{STANDARD, URL_SAFE};
-use base64::display::Base64Display;
 use base64::engine::general_purpose::{GeneralPurpose, GeneralPurposeConfig};
 use base64::engine::DecodePaddingMode;
-use base64::prelude::{Engine as _, BASE64_STANDARD};
+use base64::Engine as _;
 use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::Value as Json;
 
 use super::table::{Field, Kind, Schema};
-use super::{values, Sink, Value};
+use super::Sink;
 use crate::etcd::status::{Code, Status};
 use crate::http;
 
@@ -206,26 +206,9 @@ fn from_base64(text: &str) -> Option<Vec<u8>> {
     ALPHABETS.iter().find_map(|alphabet| alphabet.decode(joined.as_deref().unwrap_or(text)).ok())
 }
 
-/// Appends one of the server's own messages as JSON. Fields that the message omits are omitted, because clients test their presence.
-pub fn encode(message: &[u8], schema: &Schema, out: &mut Vec<u8>) {
-    out.push(b'{');
-    for &Field { number, name, kind } in schema {
-        let mut values = values(message, number).peekable();
-        if values.peek().is_none() {
-            continue;
-        }
-        let _ = write!(out, "{}\"{name}\":", if out.ends_with(b"{") { "" } else { "," });
-        let Kind::List(kind) = kind else {
-            values.take(1).for_each(|value| encode_value(value, kind, out));
-            continue;
-        };
-        for (position, value) in values.enumerate() {
-            out.push(if position == 0 { b'[' } else { b',' });
-            encode_value(value, *kind, out);
-        }
-        out.push(b']');
-    }
-    out.push(b'}');
+/// Appends a message as JSON, in one step.
+pub fn encode(message: &[u8], schema: &'static Schema, out: &mut Vec<u8>) {
+    encoder::Encoder::new(message, schema).step(message, usize::MAX, out);
 }
 
 /// The most memory for the conversion of `count` keys that have `bytes` as protobuf, which is held beside the JSON.
@@ -233,43 +216,6 @@ pub fn conversion_bytes(bytes: usize, count: usize) -> usize {
     /// The names, the punctuation and the decimal numbers of one key.
     const KEY_BYTES: usize = 144;
     bytes + bytes / 3 * 4 + count * KEY_BYTES
-}
-
-/// A close upper bound of the bytes that [`encode`] appends.
-pub fn encoded_len_max(message: &[u8], schema: &Schema) -> usize {
-    let of_field = |&Field { number, name, kind }: &Field| {
-        let kind = if let Kind::List(kind) = kind { *kind } else { kind };
-        let bytes: usize = values(message, number).map(|value| value_len_max(value, kind) + ",".len()).sum();
-        bytes + if bytes > 0 { name.len() + r#""":[]"#.len() } else { 0 }
-    };
-    "{}".len() + schema.iter().map(of_field).sum::<usize>()
-}
-
-fn value_len_max(value: Value<'_>, kind: Kind) -> usize {
-    let quoted = match (value, kind) {
-        (Value::Bytes(message), Kind::Nested(schema)) => return encoded_len_max(message, schema()),
-        (Value::Bytes(text), Kind::Text) => text.len() * r"\u0000".len(),
-        (Value::Bytes(bytes), _) => bytes.len().div_ceil(3) * 4,
-        (Value::Number(number), Kind::Choice(names)) => names[number as usize].len(),
-        // Three digits stand for the letters of `false`, and one for a sign.
-        (Value::Number(number), _) => (number.checked_ilog10().unwrap_or(0) as usize + 2).max(3),
-        (Value::Fixed, _) => 0,
-    };
-    quoted + 2
-}
-
-fn encode_value(value: Value<'_>, kind: Kind, out: &mut Vec<u8>) {
-    let _ = match (value, kind) {
-        (Value::Bytes(message), Kind::Nested(schema)) => return encode(message, schema(), out),
-        (Value::Bytes(text), Kind::Text) => write!(out, "{}", Json::from(String::from_utf8_lossy(text))),
-        (Value::Bytes(bytes), _) => write!(out, "\"{}\"", Base64Display::new(bytes, &BASE64_STANDARD)),
-        (Value::Number(number), Kind::Bool) => write!(out, "{}", number != 0),
-        (Value::Number(number), Kind::Int) => write!(out, "\"{}\"", number.cast_signed()),
-        (Value::Number(number), Kind::Short) => write!(out, "{number}"),
-        (Value::Number(number), Kind::Choice(names)) => write!(out, "\"{}\"", names[number as usize]),
-        (Value::Number(number), _) => write!(out, "\"{number}\""),
-        (Value::Fixed, _) => unreachable!("the server writes no such field"),
-    };
 }
 
 /// The body of an error, which begins with `more` members, each followed by a comma. The text is in two fields, because
