@@ -4,8 +4,9 @@
     compare.py ETCD RAFTKV [--sequences N] [--seed N] [--auth]
 
 Both are HOST:PORT of a gateway on loopback, and lose all their keys. etcd's revisions have no gaps, so raftkv's are mapped to them.
-Each sequence ends with a watch over all its changes. With --auth, the requests manage users and roles, log in, and try keys; both
-servers then lose their users too.
+Watches of random ranges are open during each sequence, and one over all its changes follows it. Some sequences instead observe an
+election, or sort thousands of keys. With --auth, the requests manage users and roles, log in, and try keys; both servers then lose
+their users too.
 """
 import argparse, base64, collections, http.client, json, random, sys
 
@@ -23,6 +24,8 @@ REQUESTS_PER_SEQUENCE = 20
 AUTH_REQUESTS_PER_SEQUENCE = 60
 PASSWORDS = ["1", "2"]
 KEYS = [b"a", b"a\0", b"ab", b"b", b"c", b"d", b"\xff"]
+# Sorts compare the first 8 bytes of a value apart from the rest.
+VALUES = [b"", b"1", b"1\0", b"2", b"3", b"12345678a", b"12345678b"]
 LEASES = [1, 2, 3]
 ALL = {"key": "AA==", "range_end": "AA=="}
 REVISIONS = {"revision", "create_revision", "mod_revision", "start_revision", "min_mod_revision", "max_mod_revision",
@@ -96,7 +99,7 @@ def range_request():
 
 
 def put_request():
-    value = some(0.1, ignore_value=True) or {"value": b64(dice.choice([b"", b"1", b"2", b"3"]))}
+    value = some(0.1, ignore_value=True) or {"value": b64(dice.choice(VALUES))}
     return {"key": b64(dice.choice(KEYS)), **value, **(some(0.1, ignore_lease=True) or some(0.2, lease=dice.choice(LEASES))), **some(0.4, prev_kv=True)}
 
 
@@ -122,20 +125,102 @@ def transaction(depth=0):
     return request
 
 
+def interleaved_transaction():
+    """Writes most keys once, in any order, and reads between the writes."""
+    operations = []
+    for key in dice.sample(KEYS, dice.randint(2, len(KEYS))):
+        put = {"request_put": {"key": b64(key), "value": b64(dice.choice(VALUES))}}
+        operations += [dice.choice([put, put, {"request_delete_range": {"key": b64(key)}}]), {"request_range": {**range_request(), **some(0.5, **ALL)}}]
+    cut = dice.randint(0, len(operations))
+    return {"success": operations[:cut] + [{"request_txn": {"success": operations[cut:]}}]}
+
+
 def is_comparable(request):
     """etcd 3.4 misses a put that a range without an end covers, when it looks for keys that are written twice."""
     text = json.dumps(request)
     return "request_put" not in text or not any('"range_end": "AA=="' in part.split("}")[0] for part in text.split("request_delete_range")[1:])
 
 
-def events(address, start, last):
-    connection = http.client.HTTPConnection(address, timeout=30)
-    connection.request("POST", "/v3/watch", json.dumps({"create_request": {**ALL, "start_revision": start, "prev_kv": True}}))
-    seen, stream = [], connection.getresponse()
-    while not seen or int(seen[-1]["kv"]["mod_revision"]) < last:
-        seen += json.loads(stream.readline())["result"].get("events", [])
-    connection.close()
-    return seen
+class Streams:
+    """The same streaming call at both servers."""
+
+    def __init__(self, path, request):
+        self.connections = [http.client.HTTPConnection(address, timeout=30) for address in (arguments.etcd, arguments.raftkv)]
+        for connection, own in zip(self.connections, (request, mapped(request, to_raftkv))):
+            connection.request("POST", f"/v3/{path}", json.dumps(own))
+        self.responses = [connection.getresponse() for connection in self.connections]
+
+    def result(self, server):
+        return json.loads(self.responses[server].readline())["result"]
+
+    def close(self):
+        for connection in self.connections:
+            connection.close()
+
+
+def watch(request):
+    streams = Streams("watch", {"create_request": {**request, "prev_kv": True}})
+    for server in (0, 1):
+        created = streams.result(server)
+        assert created.get("created") and not created.get("canceled"), created
+    return request, streams
+
+
+def compare_events(request, streams, last):
+    """Reads a watch up to the revision `last`, closes it, and returns its events."""
+    seen = [], []
+    for server, own_last in enumerate((last, to_raftkv[last])):
+        while last and (not seen[server] or int(seen[server][-1]["kv"]["mod_revision"]) < own_last):
+            seen[server].extend(streams.result(server).get("events", []))
+    streams.close()
+    return compared("watch", request, *seen)
+
+
+def key_sequence():
+    ranges = [(first, dice.choice(ends_for(first)[1:])) for first in dice.choices(KEYS, k=3)]
+    watches = [watch({"key": b64(first), "range_end": b64(end)}) for first, end in ranges]
+    for _ in range(REQUESTS_PER_SEQUENCE):
+        path, make = dice.choice([("kv/put", put_request)] * 6 + [("kv/txn", transaction)] * 6 + [("kv/range", range_request)] * 4 + [
+            ("kv/txn", interleaved_transaction), ("kv/deleterange", delete_request), ("lease/grant", lambda: {"ID": dice.choice(LEASES), "TTL": 3600}),
+            ("lease/grant", lambda: {"ID": 1, "TTL": 3600}), ("lease/revoke", lambda: {"ID": dice.choice(LEASES)})])
+        request = make()
+        if is_comparable(request):
+            call(path, request)
+    events = compare_events(*watch({**ALL, "start_revision": revisions[1]}), revisions[-1]) if len(revisions) > 1 else []
+    changes = [(base64.b64decode(event["kv"]["key"]), event["kv"]["mod_revision"]) for event in events]
+    for (first, end), opened in zip(ranges, watches):
+        compare_events(*opened, max((at for key, at in changes if first <= key and (key < end or end == b"\0")), default=0))
+
+
+def election_sequence():
+    """etcd may skip a leader that is replaced at once, so the observers are read after each change of the leader."""
+    name = {"name": b64(b"e")}
+    oldest_first = {"key": b64(b"e/"), "range_end": b64(b"e0"), "sort_target": "CREATE", "sort_order": "ASCEND"}
+    call("kv/put", {"key": b64(b"e/0")})
+    leader = call("election/leader", name)["kv"]
+    observers, unread = Streams("election/observe", name), []
+    compared("election/observe", name, *(observers.result(server)["kv"] for server in (0, 1)))
+    for left in reversed(range(REQUESTS_PER_SEQUENCE)):
+        key = dice.choice([leader.get("key", b64(b"e/0")), b64(b"e/%d" % dice.randrange(4))])
+        call(*dice.choice([("kv/put", {"key": key, "value": b64(dice.choice(VALUES))})] * 2 + [("kv/deleterange", {"key": key})]))
+        before, leader = leader, call("kv/range", oldest_first).get("kvs", [{}])[0]
+        if leader and leader != before:
+            unread.append(leader)
+        while unread and (left == 0 or leader.get("create_revision") != before.get("create_revision")):
+            observed = compared("election/observe", name, *(observers.result(server)["kv"] for server in (0, 1)))
+            assert observed == unread.pop(0), f"sequence {number}: both servers report {observed}"
+    observers.close()
+
+
+def sorting_sequence():
+    """Sorts keys in several runs, and converts them in several steps. etcd's sort is not stable, so no values are equal."""
+    keys, start = dice.sample(range(10**6), 6_000), b"v" * dice.choice([0, 6, 100])
+    for first in range(0, len(keys), 125):
+        puts = [{"key": b64(b"%d" % key), "value": b64(start + dice.randbytes(100))} for key in keys[first:first + 125]]
+        call("kv/txn", {"success": [{"request_put": put} for put in puts]})
+    for target in ("KEY", "VALUE", "VALUE"):
+        options = {**some(0.5, limit=dice.randint(1, len(keys))), **some(0.3, keys_only=True)}
+        call("kv/range", {**ALL, "sort_target": target, "sort_order": dice.randint(1, 2), **options})
 
 
 def auth_request(is_enabled, ends):
@@ -203,17 +288,12 @@ for number in range(arguments.seed, arguments.seed + arguments.sequences):
     call("kv/deleterange", ALL)
     if arguments.auth:
         auth_sequence()
-        continue
-    for _ in range(REQUESTS_PER_SEQUENCE):
-        path, make = dice.choice([("kv/put", put_request)] * 6 + [("kv/txn", transaction)] * 6 + [("kv/range", range_request)] * 4 + [
-            ("kv/deleterange", delete_request), ("lease/grant", lambda: {"ID": dice.choice(LEASES), "TTL": 3600}),
-            ("lease/grant", lambda: {"ID": 1, "TTL": 3600}), ("lease/revoke", lambda: {"ID": dice.choice(LEASES)})])
-        request = make()
-        if is_comparable(request):
-            call(path, request)
-    if len(revisions) > 1:
-        start, last = revisions[1], revisions[-1]
-        compared("watch", start, events(arguments.etcd, start, last), events(arguments.raftkv, to_raftkv[start], to_raftkv[last]))
+    elif number % 100 == 0:
+        sorting_sequence()
+    elif number % 10 == 0:
+        election_sequence()
+    else:
+        key_sequence()
 for answer, count in answers.most_common():
     print(f"{count:7} {answer}")
 print(f"{arguments.sequences} sequences of {AUTH_REQUESTS_PER_SEQUENCE if arguments.auth else REQUESTS_PER_SEQUENCE} requests: no difference")
