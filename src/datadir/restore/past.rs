@@ -85,12 +85,11 @@ impl PastKeys {
         backup.past().stamps.run_of(self.chosen.revision).map(|run| run.time.into())
     }
 
-    /// The wall clock minus the file's key time, in milliseconds. Without a recorded one, 0 lets no key live too long,
-    /// because key time only lags.
-    pub fn offset_ms(&self) -> i64 {
+    /// The wall clock minus the file's key time, in milliseconds, if the file has the time.
+    pub fn offset_ms(&self) -> Option<i64> {
         match &self.contents {
-            Contents::Backup(backup) => backup.key_time_offset().unwrap_or(0),
-            Contents::Etcd(_) => 0,
+            Contents::Backup(backup) => backup.key_time_offset(),
+            Contents::Etcd(_) => None,
         }
     }
 

@@ -26,7 +26,7 @@ pub struct BackupKeys {
     pub time: Option<u64>,
     /// Set if the revision was chosen by a time.
     pub dated: Option<Dated>,
-    /// The backup's wall clock minus its log time, in milliseconds.
-    pub offset_ms: i64,
+    /// The backup's wall clock minus its key time in milliseconds, if it has the time.
+    pub offset_ms: Option<i64>,
     pub read: ReadKeys,
 }

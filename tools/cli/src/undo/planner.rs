@@ -334,7 +334,8 @@ impl<'u, 'a> Planner<'u, 'a> {
                 create_revision: item.versioned.create_revision,
                 expiry: translated(expiry),
                 deadline_ms: if let Expiry::At(time) = expiry {
-                    time.0.saturating_add_signed(backup.offset_ms)
+                    // Without an offset, no key lives too long, because key time only lags.
+                    time.0.saturating_add_signed(backup.offset_ms.unwrap_or(0))
                 } else {
                     0
                 },
@@ -354,7 +355,7 @@ impl<'u, 'a> Planner<'u, 'a> {
         }
         self.remove_before(None, &mut comparison)?;
         self.decide_all(comparison.undecided)?;
-        let is_undated = backup.time.is_none() && backup.offset_ms == 0;
+        let is_undated = backup.time.is_none() && backup.offset_ms.is_none();
         if has_ttls && is_undated {
             self.undo.view.note(UNDATED_TTLS);
         }

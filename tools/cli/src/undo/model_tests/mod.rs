@@ -522,7 +522,7 @@ fn open_backup(file: &Path, _: &crate::ArchiveArgs, _: Option<&Point>, _: &Path)
         }
         Ok(())
     };
-    let offset_ms = START_MS.cast_signed();
+    let offset_ms = Some(START_MS.cast_signed());
     Ok(BackupKeys {
         cluster: ClusterId(1),
         revision: Index(revision),
