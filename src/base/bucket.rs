@@ -63,8 +63,7 @@ impl Bucket {
 
     /// Returns the former value.
     fn update(&self, change: impl Fn(u64) -> u64) -> u64 {
-        let changed = self.paid_by.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |paid_by| Some(change(paid_by)));
-        changed.expect("every value is changed")
+        self.paid_by.update(Ordering::Relaxed, Ordering::Relaxed, change)
     }
 
     /// In nanoseconds.

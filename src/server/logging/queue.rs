@@ -129,7 +129,7 @@ impl Queue {
     fn reserve(&self, line: &[u8]) -> bool {
         let bytes_max = self.slots.capacity() * base::limits::LOG_SHORT_LINE_BYTES;
         let add = |bytes: usize| Some(bytes + line.len()).filter(|sum| *sum <= bytes_max);
-        is_short(line) || self.long_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).is_ok()
+        is_short(line) || self.long_bytes.try_update(Ordering::Relaxed, Ordering::Relaxed, add).is_ok()
     }
 
     fn release(&self, line: &[u8]) {

@@ -100,11 +100,11 @@ fn keep_renewing(client: &mut Client, globals: &Globals, lease: SessionId) -> Re
     let listed = client.leases().unwrap_or_default().into_iter().find(|listed| listed.id == lease);
     let interval_ms = listed.map_or(TTL_MS_MIN, |listed| listed.ttl_ms) / 3;
     let text = format!("lease {lease} renewed; renewing it every {} until stopped", status::span(interval_ms));
-    output::done(
+    output::applied(&output::chosen(
         globals,
         &text,
         &json!({ "ok": true, "did": "kept", "session": lease.0, "interval_ms": interval_ms }),
-    )?;
+    ))?;
     let mut is_failing = false;
     loop {
         let until_due = Duration::from_millis(interval_ms).saturating_sub(sent.elapsed());

@@ -81,7 +81,7 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, arguments: &ClientsArg
         Order::ResetLimits | Order::ShowLimits => view_limits(&ordered),
     };
     let text = if let Order::Close(_) = order { text::wrap(&text, table::COLUMNS) } else { text };
-    output::show(globals, &text, &reports::as_json(&ordered))?;
+    output::result(&output::chosen(globals, &text, &reports::as_json(&ordered)))?;
     reports::note_missing(globals, &ordered.missing);
     Ok(ExitCode::from(if ordered.missing.is_empty() { exit_code::DONE } else { exit_code::PROBLEMS }))
 }
@@ -114,7 +114,7 @@ fn view_limits(Ordered { nodes, .. }: &Ordered) -> String {
 
 fn list(client: &mut Client, globals: &Globals, each: bool) -> Result<ExitCode, Report> {
     let clients: Clients = Source::choose(client, globals)?.ask(&Query::Clients { each })?;
-    output::show(globals, &view(&clients, each), &reports::as_json(&clients))?;
+    output::result(&output::chosen(globals, &view(&clients, each), &reports::as_json(&clients)))?;
     reports::note_missing(globals, &clients.missing);
     // A script that checks for plain connections before requiring TLS must not take a partial list for the whole.
     Ok(ExitCode::from(if clients.missing.is_empty() && clients.omitted == 0 {

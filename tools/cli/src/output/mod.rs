@@ -84,20 +84,22 @@ pub(crate) fn applied(text: &str) -> Result<(), Report> {
 
 /// Ends a command whose write was applied: prints `text`, or `object` with `-o json`, and returns the exit code.
 pub(crate) fn done(globals: &Globals, text: &str, object: &Value) -> Result<ExitCode, Report> {
-    match globals.output {
-        Output::Text => applied(text)?,
-        Output::Json => applied(&object.to_string())?,
-    }
+    applied(&chosen(globals, text, object))?;
     Ok(ExitCode::from(exit_code::DONE))
 }
 
 /// Ends a command that changed nothing: prints `text`, or `object` with `-o json`, and returns the exit code.
 pub(crate) fn show(globals: &Globals, text: &str, object: &Value) -> Result<ExitCode, Report> {
-    match globals.output {
-        Output::Text => result(text)?,
-        Output::Json => result(&object.to_string())?,
-    }
+    result(&chosen(globals, text, object))?;
     Ok(ExitCode::from(exit_code::DONE))
+}
+
+/// Returns `text`, or `object` with `-o json`.
+pub(crate) fn chosen(globals: &Globals, text: &str, object: &Value) -> String {
+    match globals.output {
+        Output::Text => text.to_owned(),
+        Output::Json => object.to_string(),
+    }
 }
 
 /// Writes one line and returns any I/O error to the caller.

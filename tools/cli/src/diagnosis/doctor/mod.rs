@@ -27,7 +27,7 @@ pub(crate) fn run(globals: &Globals, dir: Option<&Path>) -> Result<ExitCode, Rep
         None => of_cluster(globals)?,
     };
     let is_fit = checks.iter().all(|check| check.result != Severity::Problem);
-    output::show(globals, &view(&checks), &json!({ "ok": is_fit, "checks": checks }))?;
+    output::result(&output::chosen(globals, &view(&checks), &json!({ "ok": is_fit, "checks": checks })))?;
     Ok(ExitCode::from(if is_fit { exit_code::DONE } else { exit_code::PROBLEMS }))
 }
 
