@@ -27,7 +27,7 @@ fn the_commit_comes_from_git_from_a_crate_or_from_an_archive() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let dir = tempfile::tempdir().expect("a directory");
     let script = dir.path().join("script");
-    run(Command::new("rustc").args(["--edition", "2021", "-o"]).arg(&script).arg(root.join("build.rs")));
+    run(Command::new("rustc").args(["--edition", "2024", "-o"]).arg(&script).arg(root.join("build.rs")));
     let tree = |name: &str| {
         let tree = dir.path().join(name);
         fs::create_dir(&tree).expect("a directory");

@@ -115,7 +115,7 @@ unsafe impl GlobalAlloc for Counting {
 ///
 /// # Safety
 /// The requirements are those of the system call.
-#[no_mangle]
+#[unsafe(no_mangle)]
 unsafe extern "C" fn mmap(
     place: *mut libc::c_void,
     bytes: usize,

@@ -15,7 +15,7 @@ use super::{connect, connect_with, started, wait, within};
 use crate::harness::{succeeded, wait_until, Cluster, Proxy, Setup, LONG};
 
 /// Starts a proxy to node 0 that counts some requests.
-fn counting(cluster: &Cluster, counts: fn(&Request<'_>) -> bool) -> (Proxy, impl Fn() -> usize) {
+fn counting(cluster: &Cluster, counts: fn(&Request<'_>) -> bool) -> (Proxy, impl Fn() -> usize + use<>) {
     let count = Arc::new(AtomicUsize::new(0));
     let counted = Arc::clone(&count);
     let proxy = Proxy::start(&cluster.ports.client(0), move |incoming, _| {

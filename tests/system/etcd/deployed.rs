@@ -119,7 +119,7 @@ pub(super) fn plain(address: &str) -> io::Result<TcpStream> {
 }
 
 /// Opens a TLS connection to 127.0.0.1. The handshake happens on the first read or write.
-pub(super) fn secure(address: &str, ca: &Identity, own: Option<&Identity>) -> impl Read + Write {
+pub(super) fn secure(address: &str, ca: &Identity, own: Option<&Identity>) -> impl Read + Write + use<> {
     let connection = ClientConnection::new(pki::client_config(ca, own), "127.0.0.1".try_into().expect("a name"));
     StreamOwned::new(connection.expect("a connection"), plain(address).expect("the port is open"))
 }
