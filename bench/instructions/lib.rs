@@ -9,22 +9,22 @@ use std::path::Path;
 use std::sync::Arc;
 
 use base::disk::{Disk, VirtualDisk};
-use base::mailbox::{link, Parking, ThreadPark};
+use base::mailbox::{Parking, ThreadPark, link};
 use base::metrics::{Measure, Metrics};
 use base::pool::Pool;
 use base::random::SplitMix64;
 use bytes::Bytes;
 use front::resp::{Bounds, Parsed, Parser};
-use kv::sessions::Origin;
 use kv::Store;
+use kv::sessions::Origin;
 use protocol::command::Command;
 use protocol::format::{ClusterIdentity, Hello, Member};
 use protocol::reply::{Effect, Reason, Reply, ReplyBody, ReplyHeader, Status};
 use protocol::request::{Request, RequestHeader};
 use protocol::users::{Rights, UserAction, UserChange};
 use protocol::{
-    frame, Chain, ClusterId, Entry, EntryHeader, EntryId, EntryKind, Incarnation, Index, LogTime, NodeId, Position,
-    RequestId, Sequence, SessionId, Term, UserId,
+    Chain, ClusterId, Entry, EntryHeader, EntryId, EntryKind, Incarnation, Index, LogTime, NodeId, Position, RequestId,
+    Sequence, SessionId, Term, UserId, frame,
 };
 use storage::wal::{Options, Wal};
 use support::{grpc, resp, rig};

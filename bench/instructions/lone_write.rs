@@ -16,7 +16,7 @@ use protocol::{Entry, Incarnation, Index, LogTime, Sequence, SessionId, UserId};
 use support::cluster::MemoryCluster;
 use support::rig::WALL_CLOCK_MS;
 
-use crate::{key, mixed, update, Run};
+use crate::{Run, key, mixed, update};
 
 /// The time between two turns of the thread.
 const TURN: Span = Span::micros(100);

@@ -34,8 +34,8 @@ use std::time::Duration;
 
 use clap::Subcommand;
 use generator::interrupt;
-use generator::load::workload::{Kind, Mix};
 use generator::load::Load;
+use generator::load::workload::{Kind, Mix};
 use protocol::reply::Effect;
 
 use args::{LoadArgs, MixArgs};
@@ -43,7 +43,7 @@ use benchmarks::expiring::{expiry, leases};
 use benchmarks::{
     calibrate, compare, edges, failover, kubernetes, limits, loads, restart, snapshot, storage, sweep, watch,
 };
-use report::{html, Output};
+use report::{Output, html};
 use stores::baseline;
 
 /// Arguments of `raftkv bench`.

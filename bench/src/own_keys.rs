@@ -10,7 +10,7 @@ use client::{Client, Completion, ScanOptions, Settings, Submission, Token};
 use generator::load::Prefix;
 use generator::progress::{Progress, Whole};
 use generator::random::Random;
-use protocol::command::{BatchBuilder, Command, Operation, BATCH_OPERATIONS_MAX};
+use protocol::command::{BATCH_OPERATIONS_MAX, BatchBuilder, Command, Operation};
 use protocol::keys::prefix_end;
 use protocol::reply::Status;
 use protocol::request::Request;

@@ -3,15 +3,15 @@
 use std::io;
 use std::time::Duration;
 
-use generator::latencies::{percentile_name, PERCENTILES};
+use generator::latencies::{PERCENTILES, percentile_name};
 use generator::load::measured::Measured;
 use generator::load::{Load, Run, Target};
 use generator::machine::process::Usage;
 use generator::machine::stages::{Stage, Stages};
 use generator::machine::stolen;
-use serde_json::{json, Value};
+use serde_json::{Value, json};
 
-use crate::report::{wrap, Figure, Figures, Series, Table};
+use crate::report::{Figure, Figures, Series, Table, wrap};
 
 /// The names of a run's figures. A percentile's name is `p` and its number, such as [`P50`].
 pub(crate) const PER_SECOND: &str = "per_second";

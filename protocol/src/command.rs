@@ -3,12 +3,12 @@
 
 use crate::downtime::DOWNTIME_LEVEL;
 use crate::error::DecodeError;
-use crate::history::{HistoryAction, HISTORY_LEVEL};
+use crate::history::{HISTORY_LEVEL, HistoryAction};
 use crate::ids::{Index, Sequence, SessionId};
-use crate::program::{Program, PROGRAM_LEVEL};
+use crate::program::{PROGRAM_LEVEL, Program};
 use crate::roles::{AuthChange, ROLES_LEVEL};
-use crate::transaction::{Transaction, LARGE_LEVEL};
-use crate::users::{UserAction, UserChange, TOKEN_TTL_LEVEL, USERS_LEVEL};
+use crate::transaction::{LARGE_LEVEL, Transaction};
+use crate::users::{TOKEN_TTL_LEVEL, USERS_LEVEL, UserAction, UserChange};
 
 /// The maximum number of operations in a batch. The limit bounds the time to apply one entry, during which later entries wait.
 pub const BATCH_OPERATIONS_MAX: usize = 128;

@@ -2,8 +2,8 @@
 
 use crate::format::{ClusterIdentity, Member};
 use crate::ids::{Incarnation, NodeId};
-use crate::pair::{Pairing, EPOCH_MAX, WITNESS_LEVEL};
-use crate::roster::{peer_address, Listing, Roster, ROSTER_LEVEL};
+use crate::pair::{EPOCH_MAX, Pairing, WITNESS_LEVEL};
+use crate::roster::{Listing, ROSTER_LEVEL, Roster, peer_address};
 
 /// The feature level that membership changes need.
 pub const MEMBERS_LEVEL: u32 = 2;

@@ -3,10 +3,10 @@
 //! The deadlines of keys are in *key time*, which is log time plus the cluster's *downtime*. The downtime begins at 0,
 //! and only [`Command::CountDowntime`](crate::command::Command::CountDowntime) raises it.
 
+use crate::LogTime;
 use crate::error::DecodeError;
 use crate::frame::{self, Frame, Out};
 use crate::kind::Kind;
-use crate::LogTime;
 
 /// The feature level that a downtime needs. A [`ClockReport`] is sent only to a node that supports it.
 pub const DOWNTIME_LEVEL: u32 = 11;

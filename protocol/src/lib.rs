@@ -74,7 +74,7 @@ mod wire;
 
 pub use entry::{Chain, Entry, EntryHeader, EntryId, EntryKind, Position};
 pub use error::{ChainError, DecodeError, FrameError, VersionError};
-pub use frame::{split, Frame, Out};
+pub use frame::{Frame, Out, split};
 pub use ids::{ClusterId, Incarnation, Index, LogTime, NodeId, RequestId, Round, Sequence, SessionId, Term, UserId};
 pub use kind::{Group, Kind};
 

@@ -9,8 +9,8 @@
 //! keys such as `jobs/1` must not block the lock `jobs`. An ID such as `42` can be read in both bases, so it contends
 //! with the lease 42 and with the lease 66.
 
-use crate::keys::prefix_end;
 use crate::SessionId;
+use crate::keys::prefix_end;
 
 const PADDED_DIGITS: usize = 16;
 

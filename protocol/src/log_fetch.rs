@@ -16,7 +16,7 @@ use crate::error::DecodeError;
 use crate::frame::{self, Frame, Out};
 use crate::ids::{ClusterId, Index, LogTime};
 use crate::kind::Kind;
-use crate::wire::{put_bytes, Fields};
+use crate::wire::{Fields, put_bytes};
 
 const FETCH_HEAD_BYTES: usize = 40;
 const PAGE_HEAD_BYTES: usize = 49;

@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 
 use argon2::{Algorithm, Argon2, Params, Version};
 use base64::Engine as _;
-use bcrypt::{HashParts, Version as BcryptVersion, BASE_64};
+use bcrypt::{BASE_64, HashParts, Version as BcryptVersion};
 use byteorder::{ByteOrder, LittleEndian};
 use subtle::ConstantTimeEq;
 

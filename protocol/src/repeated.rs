@@ -73,11 +73,7 @@ fn multiply(a: u32, b: u32) -> u32 {
 fn power_of_x(exponent: usize) -> u32 {
     (0..usize::BITS - exponent.leading_zeros()).rev().fold(ONE, |power, bit| {
         let square = multiply(power, power);
-        if (exponent >> bit) & 1 == 1 {
-            times_x(square)
-        } else {
-            square
-        }
+        if (exponent >> bit) & 1 == 1 { times_x(square) } else { square }
     })
 }
 

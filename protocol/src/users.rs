@@ -3,7 +3,7 @@
 use std::fmt;
 
 use crate::ids::{Index, UserId};
-use crate::password::{PasswordHash, PASSWORD_HASH_BYTES};
+use crate::password::{PASSWORD_HASH_BYTES, PasswordHash};
 
 /// The feature level that users need.
 pub const USERS_LEVEL: u32 = 4;

@@ -50,11 +50,7 @@ impl<'a> Fields<'a> {
     /// Reads a byte in which only the bits in `known` may be set.
     pub(crate) fn flags(&mut self, known: u8, field: &'static str) -> Result<u8, DecodeError> {
         let flags = self.u8(field)?;
-        if flags & !known == 0 {
-            Ok(flags)
-        } else {
-            Err(DecodeError::Reserved(field))
-        }
+        if flags & !known == 0 { Ok(flags) } else { Err(DecodeError::Reserved(field)) }
     }
 
     /// Reads a byte that must be 0 or 1.
@@ -90,11 +86,7 @@ impl<'a> Fields<'a> {
     /// Reads `count` bytes that must be zero.
     pub(crate) fn zeroes(&mut self, count: usize, field: &'static str) -> Result<(), DecodeError> {
         let bytes = self.take(count, field)?;
-        if bytes.iter().all(|&byte| byte == 0) {
-            Ok(())
-        } else {
-            Err(DecodeError::Reserved(field))
-        }
+        if bytes.iter().all(|&byte| byte == 0) { Ok(()) } else { Err(DecodeError::Reserved(field)) }
     }
 
     pub(crate) fn bytes(&mut self, field: &'static str) -> Result<&'a [u8], DecodeError> {
@@ -133,11 +125,7 @@ impl<'a> Fields<'a> {
 
     /// Fails if any input is left.
     pub(crate) fn end(&self) -> Result<(), DecodeError> {
-        if self.rest.is_empty() {
-            Ok(())
-        } else {
-            Err(DecodeError::Trailing(self.rest.len()))
-        }
+        if self.rest.is_empty() { Ok(()) } else { Err(DecodeError::Trailing(self.rest.len())) }
     }
 }
 

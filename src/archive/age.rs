@@ -6,7 +6,7 @@ use std::io::{self, BufRead, ErrorKind, Read, Write};
 use std::sync::Arc;
 
 use age::stream::StreamWriter;
-use age::{pq, tag, tagpq, x25519, DecryptError, Decryptor, Encryptor};
+use age::{DecryptError, Decryptor, Encryptor, pq, tag, tagpq, x25519};
 use ring::rand::{SecureRandom as _, SystemRandom};
 
 const HEADER_BYTES_MAX: u64 = 64 * 1024;

@@ -16,8 +16,8 @@ use protocol::command::Command;
 use protocol::log_fetch::LogPage;
 use protocol::{Chain, Entry, EntryKind, Sequence};
 
-use crate::object::{Kind, LineName, Link, Object, VERSION};
 use crate::Error;
+use crate::object::{Kind, LineName, Link, Object, VERSION};
 
 const MAGIC: &[u8; 8] = b"raftkvCH";
 const HEADER_BYTES: usize = 24;

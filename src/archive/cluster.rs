@@ -9,8 +9,8 @@ use client::{Access, Cause, Client, FetchError, Reason, Role, ScanOptions, Setti
 use protocol::log_fetch::{LogFetch, LogPage};
 use protocol::{Chain, ClusterId, Index, Term};
 
-use crate::object::{LineName, Link};
 use crate::Error;
+use crate::object::{LineName, Link};
 
 /// A node that is silent for this long is given up, so that the next chunk comes from another.
 const SILENCE_MAX: Duration = Duration::from_secs(10);

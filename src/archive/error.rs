@@ -82,11 +82,7 @@ impl Error {
 
 impl From<s3::Error> for Error {
     fn from(error: s3::Error) -> Error {
-        if error.is_usage() {
-            Error::Usage(error.to_string())
-        } else {
-            Error::Storage(error.to_string())
-        }
+        if error.is_usage() { Error::Usage(error.to_string()) } else { Error::Storage(error.to_string()) }
     }
 }
 

@@ -12,7 +12,7 @@ use protocol::{ClusterId, Index, Term};
 use s3::Names;
 
 use crate::chunk::{OpenChunk, TIMES_HINT};
-use crate::cluster::{probe, Cluster, Node, Relation, Standing};
+use crate::cluster::{Cluster, Node, Relation, Standing, probe};
 use crate::listing::Listing;
 use crate::location::Location;
 use crate::object::{Kind, LineName, Link, Object};

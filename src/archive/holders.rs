@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use protocol::log_fetch::LogFetch;
 
-use crate::cluster::{probe, Cluster as _, Remote};
-use crate::follower::Archiver;
 use crate::Error;
+use crate::cluster::{Cluster as _, Remote, probe};
+use crate::follower::Archiver;
 
 /// The time between two requests. A node keeps the writes of this time for longer than it has to.
 const RENEWAL: Duration = Duration::from_millis(500);

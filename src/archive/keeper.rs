@@ -8,13 +8,13 @@ use std::sync::Arc;
 
 use storage::snapshot::DownloadVerifier;
 
-use crate::cluster::{probe, Cluster, Node, Relation};
-use crate::follower::{replay_cost, Archiver, Progress};
+use crate::cluster::{Cluster, Node, Relation, probe};
+use crate::follower::{Archiver, Progress, replay_cost};
 use crate::listing::{Listing, Need};
 use crate::object::{Kind, Link, Object};
 use crate::spans::last_gap_ms;
 use crate::strand::Strand;
-use crate::{retention, Error};
+use crate::{Error, retention};
 
 const SURVEY_MS: u64 = 3_600_000;
 /// The newest objects are looked for this often, so that a location that has lost some soon stops seeming to work.

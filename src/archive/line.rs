@@ -3,20 +3,20 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use notation::{full_time, Dated, Point};
+use notation::{Dated, Point, full_time};
 use protocol::log_fetch::LogFetch;
 use protocol::timeline::RevisionAt;
 use protocol::{ClusterId, Index, LogTime};
 
+use crate::Error;
 use crate::chunk::{Chunk, OpenChunk, TIMES_HINT};
-use crate::cluster::{probe, Cluster, Relation};
+use crate::cluster::{Cluster, Relation, probe};
 use crate::follower::PAGE_BYTES;
 use crate::listing::{Listing, Need};
 use crate::object::{LineName, Link, Object};
 use crate::past::Past as _;
 use crate::replay::{Reader, State, VisitEntry};
 use crate::strand::Strand;
-use crate::Error;
 
 /// Two leaders' clocks may be this far apart, so a time that goes back by less was not shown twice.
 const SET_BACK_MS_MIN: u64 = 2_000;
@@ -63,7 +63,7 @@ impl Line {
         let choices = Vec::from_iter(lines.iter().map(|(listing, strands)| describe(listing, strands)));
         match (name, point) {
             _ if lines.is_empty() => {
-                return Err(Error::point("NOT_FOUND", "the location has no archive", "check its name"))
+                return Err(Error::point("NOT_FOUND", "the location has no archive", "check its name"));
             }
             (Some(_), _) => lines.retain(|(listing, _)| is_named(listing)),
             (None, Some(Point::Time { seconds, .. })) if lines.len() > 1 => {

@@ -30,11 +30,11 @@ use notation::Point;
 use protocol::Index;
 use s3::Names;
 
+use crate::Error;
 use crate::location::{Location, Page};
 use crate::object::{Kind, LineName, Object};
 use crate::spans::gaps;
 use crate::strand::Strand;
-use crate::Error;
 
 /// The names that S3 returns at once. The model's archives are short, and must be listed in parts too.
 const PAGE_NAMES: usize = if cfg!(test) { 6 } else { 1_000 };

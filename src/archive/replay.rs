@@ -8,15 +8,15 @@ use base::disk::{Disk, Temporary};
 use bytes::Bytes;
 use kv::{Changes, Pinned, Store};
 use protocol::configuration::Configuration;
-use protocol::{Entry, EntryKind, Index, Position, FEATURE_LEVEL};
+use protocol::{Entry, EntryKind, FEATURE_LEVEL, Index, Position};
 use storage::snapshot::{self, SnapshotError};
 
 use crate::age::Identity;
 use crate::chunk::{self, Chunk};
-use crate::location::{is_in_s3, Cache, Location, PARALLELISM};
+use crate::location::{Cache, Location, PARALLELISM, is_in_s3};
 use crate::object::{Link, Object};
 use crate::strand::Strand;
-use crate::{seal, Error, Notes, ReadOptions};
+use crate::{Error, Notes, ReadOptions, seal};
 
 /// The most bytes of chunks that are fetched ahead at once.
 const READ_AHEAD_BYTES: u64 = 32 << 20;

@@ -13,7 +13,7 @@ use storage::snapshot;
 use crate::line::Line;
 use crate::object::LineName;
 use crate::replay::{Reader, State};
-use crate::{location, Error, Need, Notes, ReadOptions};
+use crate::{Error, Need, Notes, ReadOptions, location};
 
 /// A temporary backup file with an archive's state at one revision.
 pub struct Replayed {

@@ -5,9 +5,9 @@ use std::path::Path;
 
 use ring::digest::{Context, SHA256};
 
-use crate::age::{decryptor, encryptor, Identity, Recipient};
-use crate::object::Object;
 use crate::Error;
+use crate::age::{Identity, Recipient, decryptor, encryptor};
+use crate::object::Object;
 
 const ZSTD_LEVEL: i32 = 3;
 const COPY_BYTES: u64 = 1 << 20;

@@ -2,16 +2,16 @@
 
 use std::path::Path;
 
-use notation::{full_time, rfc_3339, Millis};
+use notation::{Millis, full_time, rfc_3339};
 use s3::InstanceRole;
-use serde_json::{json, Value};
+use serde_json::{Value, json};
 
 use crate::chunk::TIMES_HINT;
-use crate::keeper::{overdue_after, DAILY};
+use crate::keeper::{DAILY, overdue_after};
 use crate::listing::{Listing, Need};
 use crate::location::Location;
 use crate::object::Kind;
-use crate::spans::{gaps, spans, Span};
+use crate::spans::{Span, gaps, spans};
 use crate::strand::Strand;
 use crate::{Error, Findings};
 

@@ -11,7 +11,7 @@ use s3::InstanceRole;
 use crate::cluster::{Cluster as _, Remote};
 use crate::follower::{Archiver, Follower};
 use crate::holders::Holders;
-use crate::keeper::{Keeper, DAILY};
+use crate::keeper::{DAILY, Keeper};
 use crate::location::Location;
 use crate::seal::Recipients;
 use crate::{Error, Notes};

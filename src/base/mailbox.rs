@@ -27,7 +27,7 @@ use std::sync::Arc;
 
 pub use park::{Parking, ThreadPark, Wake};
 use ring::{Ring, SLOTS};
-use sync::{fence, AtomicBool, AtomicUsize, Ordering};
+use sync::{AtomicBool, AtomicUsize, Ordering, fence};
 
 /// Maximum number of urgent batches in flight.
 const URGENT_MAX: usize = 2;

@@ -162,11 +162,7 @@ impl Measure {
 
     /// Returns the unit, which is derived from the suffix of the name.
     pub fn unit(self) -> Unit {
-        if self.name().ends_with("_us") {
-            Unit::Micros
-        } else {
-            Unit::Number
-        }
+        if self.name().ends_with("_us") { Unit::Micros } else { Unit::Number }
     }
 
     /// Returns the base-2 exponents of the bucket bounds in [`Metrics::histogram`]: 16 us to 16 s for times, 1 to 65535 for counts.

@@ -2,8 +2,8 @@
 //! an error or kills the process. `SystemCallFilter=` kills by default.
 
 use rustix::io::retry_on_intr;
-use rustix::process::{set_dumpable_behavior, waitpid, DumpableBehavior, Pid, WaitOptions};
-use rustix::thread::{secure_computing_mode, SecureComputingMode};
+use rustix::process::{DumpableBehavior, Pid, WaitOptions, set_dumpable_behavior, waitpid};
+use rustix::thread::{SecureComputingMode, secure_computing_mode};
 
 /// Returns whether this process would survive `call`, regardless of the call's result. Check this once before making an optional system
 /// call. Under a filter, a child process tries the call. Without a filter, the call is not tried.

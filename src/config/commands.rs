@@ -7,13 +7,13 @@ use base::limits::memory::Holder;
 use clap::{ArgMatches, Subcommand};
 use notation::Notation as _;
 use raftkv::runtime::Config;
-use serde_json::{json, Map, Value};
+use serde_json::{Map, Value, json};
 
-use super::effective::{effective, Effective};
+use super::effective::{Effective, effective};
 use super::source::{MergedSettings, ServeArgs};
 use super::template::{template, toml_value};
 use super::tls::TlsMode;
-use super::{check, preflight, stored_keys, tried_node, ConfigError, EtcdArgs};
+use super::{ConfigError, EtcdArgs, check, preflight, stored_keys, tried_node};
 
 /// The subcommands of `raftkv config`. None needs a running server.
 #[derive(Subcommand, Clone, Debug)]

@@ -8,7 +8,7 @@ use raftkv::runtime::{Config, Setting};
 use super::logging::LogSinks;
 use super::settings::Settings;
 use super::source::MergedSettings;
-use super::template::{descriptions, Description};
+use super::template::{Description, descriptions};
 use super::tls::TlsMode;
 
 /// The effective value of one setting.

@@ -6,7 +6,7 @@ use notation::Notation as _;
 
 use crate::etcd::yaml;
 use crate::value::Locations;
-use crate::{paths, source, CommandLine};
+use crate::{CommandLine, paths, source};
 
 const FILE: &str = "settings";
 

@@ -2,17 +2,17 @@
 
 use std::path::{Path, PathBuf};
 
-use clap::parser::ValueSource;
 use clap::ArgMatches;
+use clap::parser::ValueSource;
 use datadir::layout::{self, Layout};
-use notation::{quoted, Notation as _, Peers};
-use protocol::format::Member;
+use notation::{Notation as _, Peers, quoted};
 use protocol::NodeId;
+use protocol::format::Member;
 
 use super::own_node::PACKAGE_SETTINGS;
 use super::source::{MergedSettings, ServeArgs};
-use super::value::{reader, Addresses, Id, Listen};
-use super::{absent, machine, members, paths, ConfigError, Settings};
+use super::value::{Addresses, Id, Listen, reader};
+use super::{ConfigError, Settings, absent, machine, members, paths};
 
 /// The identity settings as flags. A `--config` file may also contain other settings.
 #[derive(Clone, Debug, clap::Args)]
@@ -125,11 +125,7 @@ fn id_of_host(name: &str, setting: &str) -> Result<u32, ConfigError> {
         let text = format!("{setting} is `hostname`, but the host name `{name}` does not end with a number");
         // A machine has one of these names until DHCP gives it its own.
         let is_unnamed = matches!(name.split('.').next(), Some("" | "(none)" | "localhost"));
-        if is_unnamed {
-            ConfigError::Refused(text).while_booting()
-        } else {
-            ConfigError::Refused(text)
-        }
+        if is_unnamed { ConfigError::Refused(text).while_booting() } else { ConfigError::Refused(text) }
     })
 }
 

@@ -4,8 +4,8 @@
 //! those versions allowed.
 
 use base::account::Capacity;
-use base::limits::memory::{request_bytes_within, Budgets, Shape};
-use base::limits::{large_command_bytes, SEGMENT_BYTES};
+use base::limits::memory::{Budgets, Shape, request_bytes_within};
+use base::limits::{SEGMENT_BYTES, large_command_bytes};
 use front::etcd::limits::{OPERATION_REPLY_BYTES, WRITE_BYTES_MAX};
 use notation::Size;
 use protocol::transaction::STEPS_MAX;

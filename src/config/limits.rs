@@ -1,6 +1,6 @@
 //! The limits of the settings, each with its unit and its reason.
 
-use base::limits::{SizeLimits, KEY_BYTES_MAX, LARGE_VALUE_BYTES_MAX, VALUE_BYTES_MAX};
+use base::limits::{KEY_BYTES_MAX, LARGE_VALUE_BYTES_MAX, SizeLimits, VALUE_BYTES_MAX};
 use front::etcd::limits::WRITE_BYTES_MAX;
 
 /// The default of `history-min-age`, in milliseconds.

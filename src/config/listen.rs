@@ -5,17 +5,17 @@ use std::path::Path;
 
 use base::time::Span;
 use client::Address;
-use notation::{items, unquoted, Millis};
+use notation::{Millis, items, unquoted};
 use protocol::format::Member;
 use protocol::{Incarnation, NodeId};
-use raftkv::net::listen::{is_outside, joined, Endpoint, HostName, ListenAt};
+use raftkv::net::listen::{Endpoint, HostName, ListenAt, is_outside, joined};
 use raftkv::net::port::Port;
 use raftkv::net::tls::is_loopback;
-use raftkv::runtime::{look_up, AdminListen, Choice, RedisConfig, Routes};
+use raftkv::runtime::{AdminListen, Choice, RedisConfig, Routes, look_up};
 
 use super::machine::is_local;
 use super::source::MergedSettings;
-use super::{bounded, refuse, tls, ConfigError, Listen, Settings};
+use super::{ConfigError, Listen, Settings, bounded, refuse, tls};
 use crate::{limits, open_access};
 
 /// Resolves the listen addresses of all ports of one node, by one rule (C-330).

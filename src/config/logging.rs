@@ -5,12 +5,12 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
 use log::LevelFilter;
-use notation::{unquoted, Notation, ParseError, Size};
+use notation::{Notation, ParseError, Size, unquoted};
 use protocol::NodeId;
-use raftkv::logging::{parse_level, FilterError, Form, Options, Output, PatternError, Rotation, Sink};
+use raftkv::logging::{FilterError, Form, Options, Output, PatternError, Rotation, Sink, parse_level};
 
 use super::source::MergedSettings;
-use super::{paths, refuse, ConfigError};
+use super::{ConfigError, paths, refuse};
 use crate::limits;
 
 /// A list of sinks and their options, separated by commas, semicolons or white space. Each sink starts with `console` or
@@ -147,7 +147,7 @@ fn option(sink: &mut Sink, word: &str) -> Result<(), String> {
         _ => {
             return Err(format!(
                 "`{word}` is not a sink option; the options are level, json, and for files rotate, keep, gzip"
-            ))
+            ));
         }
     }
     Ok(())

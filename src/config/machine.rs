@@ -7,7 +7,7 @@ use protocol::format::Member;
 use raftkv::net::listen::has_address;
 use raftkv::runtime::{ask_each, look_up};
 
-use super::{missing, ConfigError};
+use super::{ConfigError, missing};
 
 /// Returns the id of the only member whose peer address belongs to this machine. `peers` names the list's source.
 pub(super) fn own_id(members: &[Member], peers: &str) -> Result<u32, ConfigError> {

@@ -4,12 +4,12 @@ use std::path::{Path, PathBuf};
 
 use client::Address;
 use datadir::layout::Layout;
-use notation::{items, unquoted, Peers};
+use notation::{Peers, items, unquoted};
 use protocol::NodeId;
 
 use super::identity::of_this_node;
 use super::source::{MergedSettings, ServeArgs};
-use super::{members, paths, ConfigError, Settings};
+use super::{ConfigError, Settings, members, paths};
 
 /// The settings file of the Debian package.
 pub(crate) const PACKAGE_SETTINGS: &str = "/etc/raftkv/raftkv.toml";

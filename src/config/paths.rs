@@ -6,7 +6,7 @@ use notation::intended_path;
 use protocol::NodeId;
 
 use super::source::{MergedSettings, Origin};
-use super::{etcd, ConfigError};
+use super::{ConfigError, etcd};
 
 /// Expands the path in setting `key`: replaces `{id}` and `~`, and strips a trailing newline. If `is_in_use` finds that the path is already in
 /// use with just `{id}` replaced, that path is kept and a warning is added. Expansion therefore never moves a node away from its existing data.

@@ -10,8 +10,8 @@ use protocol::password::BCRYPT_COSTS;
 use super::limits;
 use super::logging::LogSinks;
 use super::tls::{ClientCerts, TlsMode, TlsUserNames, TlsVersion};
-use super::traits::{Traits, FIXED, RELOADS};
-use super::value::{read, reader, Addresses, ClusterLevel, Id, Listen, Locations, Names, OptionalTimeout, Rate, Reads};
+use super::traits::{FIXED, RELOADS, Traits};
+use super::value::{Addresses, ClusterLevel, Id, Listen, Locations, Names, OptionalTimeout, Rate, Reads, read, reader};
 
 const HOUR_MS: u64 = 3_600_000;
 

@@ -76,8 +76,7 @@ fn one_set_of_settings_serves_the_initial_members_and_those_that_join() {
 fn flags_win_over_the_file() {
     let directory = tempfile::tempdir().expect("temporary directory");
     let file = directory.path().join("raftkv.toml");
-    let text =
-        "id = 1\ndata = \"d\"\nname = \"file\"\nheartbeat = 50\nelection-timeout = \"2s\"\nsegment-bytes = \"4MiB\"\n\
+    let text = "id = 1\ndata = \"d\"\nname = \"file\"\nheartbeat = 50\nelection-timeout = \"2s\"\nsegment-bytes = \"4MiB\"\n\
                 peers = [\"1=127.0.0.1:1/127.0.0.1:2\"]\ninsecure = true\n";
     std::fs::write(&file, text).expect("write");
     let config = typed(&["--config", file.to_str().expect("UTF-8"), "--name", "flag"]).expect("valid");

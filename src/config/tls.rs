@@ -5,18 +5,18 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use client::Address;
-use notation::{truth, unquoted, Notation, ParseError};
-use protocol::format::Member;
+use notation::{Notation, ParseError, truth, unquoted};
 use protocol::NodeId;
+use protocol::format::Member;
 use raftkv::net::port::Port;
 use raftkv::net::tls::{
-    Contents, Credentials, FileError, Files, KeyPair, Material, Mode, NodeRule, Policy, UserNames, DIALLING_FLAGS,
+    Contents, Credentials, DIALLING_FLAGS, FileError, Files, KeyPair, Material, Mode, NodeRule, Policy, UserNames,
 };
 use raftkv::runtime::{CertifiedHosts, TlsConfig, Url};
 use rustls::pki_types::{DnsName, UnixTime};
 
 use super::source::{MergedSettings, Origin};
-use super::{absent, paths, refuse, ConfigError, Settings};
+use super::{ConfigError, Settings, absent, paths, refuse};
 use crate::open_access::READABLE_KEY;
 
 /// Whether a TLS client must present a certificate.

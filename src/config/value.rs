@@ -1,7 +1,7 @@
 //! The value types of settings, their bounds, and the errors that report them. The `notation` crate defines the syntax.
 
 use clap::builder::TypedValueParser;
-use notation::{items, truth, unquoted, variable_or_flag, Millis, Notation, ParseError, Size};
+use notation::{Millis, Notation, ParseError, Size, items, truth, unquoted, variable_or_flag};
 use raftkv::runtime::ReadsBy;
 
 use crate::traits::Bounds;

@@ -24,7 +24,7 @@ use engine::node::enrolment;
 use log::error;
 use storage::wal::WalError;
 
-pub use damaged::{FormerIdentity, ASIDE};
+pub use damaged::{ASIDE, FormerIdentity};
 
 /// The name prefixes of a node's files.
 const META_FILES: &str = "meta-";
@@ -34,8 +34,7 @@ pub(crate) const SNAPSHOT_FILES: &str = "snapshot-";
 /// The file of a member that is frozen for a move back to etcd (C-314). It is no [`State`], because the node runs.
 pub const FREEZE_FILE: &str = "FROZEN";
 
-const DIVERGED_REMEDY: &str =
-    "Take a good state from the other nodes with `raftkv snapshot save good.snap`, put it in \
+const DIVERGED_REMEDY: &str = "Take a good state from the other nodes with `raftkv snapshot save good.snap`, put it in \
     place of this one with `raftkv snapshot restore good.snap` and this node's settings, and start the node. \
     Under etcd's flags, those settings are --data DIR and --id N, with the number of this node in its log";
 

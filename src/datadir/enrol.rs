@@ -22,8 +22,8 @@ use engine::node::enrolment;
 pub use engine::replica::{Enrolment, Token};
 use engine::replica::{InitialFlags, Intent, REMOVED_FOR_DEPLOYERS};
 use log::warn;
-use protocol::format::Member;
 use protocol::NodeId;
+use protocol::format::Member;
 use storage::space::Space;
 use storage::wal::{Meta, OfflineDirectory};
 

@@ -7,7 +7,7 @@ use base::disk::{Disk, Failed};
 use jiff::Timestamp;
 use notation::{full_time, rfc_3339};
 use ring::digest::{Context, SHA256};
-use serde_json::{json, Value};
+use serde_json::{Value, json};
 use storage::snapshot::{self, Past, Report, SnapshotError};
 
 use crate::restore::etcd::{self, NodeLimits, ReadArgs};
@@ -34,7 +34,7 @@ pub fn run(file: &Path, reads_all: bool, args: ReadArgs, node: Option<NodeLimits
             return print(&json!({ "ok": true, "etcd": summary.json(), "history": history }).to_string());
         }
         Ok(Some((summary, [first, last]))) if !reads_all => {
-            return print(&format!("{summary}\nhistory: revisions {first} to {last}"))
+            return print(&format!("{summary}\nhistory: revisions {first} to {last}"));
         }
         Ok(Some((summary, _))) => return print(&summary.to_string()),
         Err(error) => return refuse(error.code(), &error.to_string(), &error.hint(), as_json),

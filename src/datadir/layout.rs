@@ -16,12 +16,12 @@ use std::path::{Path, PathBuf};
 
 use base::disk::{Disk, Failed};
 use notation::quoted;
-use rustix::fs::{flock, FlockOperation};
+use rustix::fs::{FlockOperation, flock};
 use storage::limits::RESTORE_REVISIONS_SKIPPED;
 
 use crate::data_directory::is_sign_of_node;
-use crate::restore::etcd::{self, placeholder, RestoreArgs};
-use crate::restore::{self, owner, NewNode, RestoreError, RestoredNode, Source};
+use crate::restore::etcd::{self, RestoreArgs, placeholder};
+use crate::restore::{self, NewNode, RestoreError, RestoredNode, Source, owner};
 
 pub(crate) const MEMBER: &str = "member";
 /// The directory that gets its final name once it is complete.

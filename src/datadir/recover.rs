@@ -25,10 +25,10 @@ use storage::snapshot::SnapshotError;
 use storage::wal::WalError;
 
 pub use closing::{Closing, Epochs};
-pub use plan::{plan, Plan};
-pub use save::{save, save_on, Saved};
+pub use plan::{Plan, plan};
+pub use save::{Saved, save, save_on};
 pub use sole_member::sole_member;
-pub use stored_keys::{stored_keys, StoredKeys};
+pub use stored_keys::{StoredKeys, stored_keys};
 pub(crate) use survivor::Survivor;
 
 /// An error from reading a data directory or writing the snapshot file.

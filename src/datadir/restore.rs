@@ -20,14 +20,14 @@ use engine::node::clock_record;
 use engine::replica::{self, ClockRecord};
 use log::warn;
 use notation::Point;
+use protocol::NodeId;
 use protocol::downtime::NO_OFFSET;
 use protocol::format::{ClusterIdentity, Member};
 use protocol::member_list::BackupMark;
-use protocol::NodeId;
-use storage::snapshot::{read_stream, Backup, ForeignState, Jump, RestorePoint, Taker};
+use storage::snapshot::{Backup, ForeignState, Jump, RestorePoint, Taker, read_stream};
 use storage::wal::{self, Directory};
 
-use crate::data_directory::{begins_with, is_node_file, DataDirectory, State, FREEZE_FILE, LOG_FILES, SNAPSHOT_FILES};
+use crate::data_directory::{DataDirectory, FREEZE_FILE, LOG_FILES, SNAPSHOT_FILES, State, begins_with, is_node_file};
 
 pub use error::RestoreError;
 pub(crate) use loaded::LoadedState;

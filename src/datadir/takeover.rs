@@ -28,8 +28,8 @@ use crate::layout;
 use crate::restore::etcd::{self, Alarm, FrozenFile, NodeLimits, StoredCluster};
 use conversion::Conversion;
 pub use error::TakeoverError;
-pub use etcd_files::copy_in;
 use etcd_files::EtcdFiles;
+pub use etcd_files::copy_in;
 use founders::Founders;
 
 /// The flags that say which member of etcd this is, and where its files are.

@@ -1,7 +1,7 @@
 //! The conversion of reports to and from JSON.
 
-use serde::de::DeserializeOwned;
 use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 /// A report, or a node's part of one.
 pub trait ToJson {

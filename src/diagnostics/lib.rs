@@ -32,8 +32,8 @@ pub use freeze::{Freeze, FreezeStep, FrozenLeader, NodeFreeze};
 pub use json::{FromJson, ToJson};
 pub use keys::{Folder, KeyDetails, KeyEntry, KeyPage, ObjectText, Revision, RevisionList, Version};
 pub use leases::{Contender, Lease, LeasePage, Lock, Locks};
-pub use memory::{memory_limit, MemoryMeter};
-pub use outages::{judge_outages, Outage};
+pub use memory::{MemoryMeter, memory_limit};
+pub use outages::{Outage, judge_outages};
 pub use overview::{
     Event, EventKind, LogEnd, NodeDetails, NodeOverview, Overview, Percentiles, Problem, Sample, WriteStages,
 };

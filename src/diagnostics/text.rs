@@ -1,7 +1,7 @@
 //! Keys and values in JSON.
 
-use base64::prelude::{Engine as _, BASE64_STANDARD};
-use serde::{de, Deserialize, Deserializer, Serialize, Serializer};
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 /// Bytes that appear in JSON as a string if they are UTF-8, and otherwise as `{"b64": ".."}`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]

@@ -8,10 +8,10 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use base::bucket::Bucket;
 use base::time::{Span, Time};
+use protocol::Index;
 use protocol::accesses::{Access, AccessKind};
 use protocol::command::Command;
 use protocol::users::DEFAULT_NAME;
-use protocol::Index;
 
 use crate::limits::{AUDIT_LINES_BURST, AUDIT_LINES_INTERVAL_MS, LOGGED_KEY_BYTES_MAX};
 

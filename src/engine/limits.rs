@@ -1,6 +1,6 @@
 //! The limits of the replica, the node and the service, each with its unit and its reason.
 
-use base::limits::{SizeLimits, MEMBERS_MAX};
+use base::limits::{MEMBERS_MAX, SizeLimits};
 
 // Keys and values.
 

@@ -10,7 +10,7 @@ use base::bucket::Bucket;
 use base::time::{Span, Time};
 
 use crate::audit::{LogKeys, Who};
-use crate::limits::{SLOW_LINES_BURST, SLOW_LINES_INTERVAL_MS, SLOW_REQUESTS_KEPT, SLOW_REQUEST_MS};
+use crate::limits::{SLOW_LINES_BURST, SLOW_LINES_INTERVAL_MS, SLOW_REQUEST_MS, SLOW_REQUESTS_KEPT};
 use crate::replica::{Wait, Waits};
 
 /// The activity of a request, as its io thread sees it.

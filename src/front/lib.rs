@@ -30,7 +30,7 @@ mod sampler;
 
 pub use connections::{Accepted, ClientInfo, Connections, Settings};
 pub use host::{BackupRead, Closed, Host, NewPassword, Queued, Received};
-pub use protocols::{Protocol, BARRED};
+pub use protocols::{BARRED, Protocol};
 pub use rates::RateLimits;
 pub use requests::{ErrorKind, RequestCounts, RequestKind};
 pub use sampler::{SampledRequest, Samples, Traffic};

@@ -15,7 +15,7 @@ use crate::buffers::{Input, Output};
 use crate::http::StreamId;
 use crate::rates::Gate;
 use crate::sampler::Sampler;
-use crate::{etcd, native, redis, Host, Settings};
+use crate::{Host, Settings, etcd, native, redis};
 
 /// The message for a client that is refused by [`Accepted::needs_restricted_default`](crate::Accepted::needs_restricted_default).
 pub const BARRED: &str =

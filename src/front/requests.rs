@@ -1,7 +1,7 @@
 //! Counts requests by protocol and kind, and errors by protocol and cause.
 
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use engine::replica::WriteResult;
 use kv::Outcome;

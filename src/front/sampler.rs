@@ -10,9 +10,9 @@ use base::time::{Span, Time};
 use engine::service::{Connection, Service};
 use protocol::UserId;
 
+use crate::Protocol;
 use crate::limits::{SAMPLED_KEY_BYTES_MAX, SAMPLES_MAX, SAMPLING_MS};
 use crate::requests::RequestKind;
-use crate::Protocol;
 
 /// The number of clients whose traffic an io thread counts in one period.
 const CLIENTS_MAX: usize = 16 * 1024;

@@ -9,7 +9,7 @@ use protocol::suitability::DEFAULT_PRIORITY;
 use crate::advice::Advice;
 use crate::finding::named;
 use crate::voters::voters_of;
-use crate::{impaired_counter, pair, peers_difference, Finding, Kind, Peer};
+use crate::{Finding, Kind, Peer, impaired_counter, pair, peers_difference};
 
 /// The number of entries that a healthy node may lag. Some lag is normal, because the nodes are not polled at the same moment.
 const BEHIND_MAX: u64 = 10_000;

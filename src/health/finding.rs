@@ -2,8 +2,8 @@
 
 use std::fmt;
 
-use protocol::reply::NodeStatus;
 use protocol::NodeId;
+use protocol::reply::NodeStatus;
 use serde::{Serialize, Serializer};
 
 macro_rules! kinds {

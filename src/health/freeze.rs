@@ -39,7 +39,7 @@ mod tests {
     use protocol::{ClusterId, NodeId};
 
     use super::*;
-    use crate::{judge, Node, ARCHIVE_LAG_PREFIX};
+    use crate::{ARCHIVE_LAG_PREFIX, Node, judge};
 
     const FROZEN: (Kind, &str) = (Kind::Frozen, "frozen");
 

@@ -16,15 +16,15 @@ mod waiting_log;
 
 pub use advice::NO_CURRENT_MAJORITY;
 pub use cluster::{
-    archive_lags, behind, judge, stale_archive, unreachable_counter, Node, ARCHIVE_LAG_MS_MAX, ARCHIVE_LAG_PREFIX,
-    CANNOT_COMMIT_COUNTER, LAST_TERM_COUNTER, LEADER_COMMIT_COUNTER, LIMITED_COUNTER, OPEN_COUNTER, PRIORITY_COUNTER,
-    QUOTA_COUNTER, RESTORED_COUNTER,
+    ARCHIVE_LAG_MS_MAX, ARCHIVE_LAG_PREFIX, CANNOT_COMMIT_COUNTER, LAST_TERM_COUNTER, LEADER_COMMIT_COUNTER,
+    LIMITED_COUNTER, Node, OPEN_COUNTER, PRIORITY_COUNTER, QUOTA_COUNTER, RESTORED_COUNTER, archive_lags, behind,
+    judge, stale_archive, unreachable_counter,
 };
-pub use finding::{named, Finding, Kind, STALLED};
-pub use pair::{Pair, Side, NO_LEADER_IN_PAIR};
-pub use peers::{peer, peers_difference, unheeded_settings, Peer};
-pub use probe::{Probe, Question, Vitals, CANNOT_COMMIT, HEALTHY, NO_LEADER, NO_SPACE};
+pub use finding::{Finding, Kind, STALLED, named};
+pub use pair::{NO_LEADER_IN_PAIR, Pair, Side};
+pub use peers::{Peer, peer, peers_difference, unheeded_settings};
+pub use probe::{CANNOT_COMMIT, HEALTHY, NO_LEADER, NO_SPACE, Probe, Question, Vitals};
 pub use revocations::Revoked;
 pub use summary::summarise;
-pub use voters::{impaired_counter, learner_counter, Voters};
-pub use waiting_log::{WaitingLog, LOG_WRITTEN_COUNTER};
+pub use voters::{Voters, impaired_counter, learner_counter};
+pub use waiting_log::{LOG_WRITTEN_COUNTER, WaitingLog};

@@ -1,9 +1,9 @@
 //! Compares a node's `peers` setting with that of another founder, or with the members of its cluster.
 
-use protocol::format::Member;
 use protocol::NodeId;
+use protocol::format::Member;
 
-use crate::{named, Finding, Kind};
+use crate::{Finding, Kind, named};
 
 /// An entry of `peers`: node id, client address and peer address.
 pub type Peer<'a> = (NodeId, &'a str, &'a str);

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::reply::NodeStatus;
 
-use crate::{named, Finding, Kind};
+use crate::{Finding, Kind, named};
 
 /// The status counter of every node that reports its lists, even if it has none.
 const REPORTS: &str = "revocations_reported";

@@ -3,7 +3,7 @@
 //! Both sides report a refusal, and each node words it for itself. Released versions state who refuses whom only in the
 //! sentence, so this module reads it from there. A sentence that it cannot read is shown as it is.
 
-use crate::{named, Finding, Kind};
+use crate::{Finding, Kind, named};
 
 /// A refusal of the nodes `refused` by the nodes `by`.
 #[derive(Debug)]

@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use protocol::NodeId;
 use protocol::members::{MemberState, Members, Vote};
 use protocol::reply::{NodeStatus, Role};
-use protocol::NodeId;
 
 use crate::{Finding, Kind, Node, Side};
 

@@ -1,7 +1,7 @@
 //! Key changes recorded for watches (C-45). Each change is encoded once, in its wire format.
 
-use protocol::watch::{Change, Happened};
 use protocol::Index;
+use protocol::watch::{Change, Happened};
 
 use super::Versioned;
 

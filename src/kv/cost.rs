@@ -1,11 +1,11 @@
 //! Charges each step of an entry with the memory that it allocates, before the step is applied (C-95).
 
-use protocol::command::Command;
 use protocol::SessionId;
+use protocol::command::Command;
 
 use super::size::{self, Cost};
 use super::transaction::Paused;
-use super::{Store, REMOVAL_BYTES, RESULT_BYTES_MAX, SESSION_BYTES};
+use super::{REMOVAL_BYTES, RESULT_BYTES_MAX, SESSION_BYTES, Store};
 use crate::limits::{KEYS_EXPIRED_PER_ENTRY, PROGRAM_COPIED_BYTES_MAX};
 
 /// No step allocates more while no snapshot is open. The largest is a program that copies all that it may, and has the
@@ -108,10 +108,10 @@ impl Store {
 
 #[cfg(test)]
 mod tests {
+    use protocol::Index;
     use protocol::command::Operation;
     use protocol::program::{Instruction, Op, ProgramBuilder, When};
     use protocol::transaction::{Action, Step, TransactionBuilder, Ttl};
-    use protocol::Index;
 
     use super::*;
     use crate::sessions::Origin;

@@ -9,8 +9,8 @@ use std::cmp::Reverse;
 
 use base::pool::SPAN_BYTES;
 
-use super::table::Movable;
 use super::Store;
+use super::table::Movable;
 
 /// The memory that entries must leave free for moves. Cycles would end with one span, but need many more passes.
 pub const MOVE_RESERVE_BYTES: u64 = 2 * SPAN_BYTES as u64;

@@ -1,8 +1,8 @@
 //! The digest depends only on the state, not on the history that produced it.
 
 use proptest::prelude::*;
-use protocol::command::Command;
 use protocol::Sequence;
+use protocol::command::Command;
 
 use super::for_tests::commands::Commands;
 use super::for_tests::{append, reloaded, update};

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use protocol::command::Command;
 use protocol::configuration::RECORDED_LEVEL;
 use protocol::history::HISTORY_LEVEL;
-use protocol::transaction::{Transaction, Ttl, LARGE_LEVEL};
+use protocol::transaction::{LARGE_LEVEL, Transaction, Ttl};
 use protocol::{Index, LogTime, SessionId};
 
 use super::cost::Grant;

@@ -1,11 +1,11 @@
 //! Tests of key expiry, leases and transactions (C-48, C-50, C-52): their limits, and their use with sessions.
 //! The module `model_tests` has the rules for single commands.
 
+use protocol::Sequence;
 use protocol::command::{Command, Operation};
 use protocol::transaction::{Action, Results, Step, StepResult, Ttl};
-use protocol::Sequence;
 
-use super::for_tests::{execute_as, of_steps, reload_sessions, HELD};
+use super::for_tests::{HELD, execute_as, of_steps, reload_sessions};
 use super::sessions::Origin;
 use super::*;
 

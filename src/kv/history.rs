@@ -1,14 +1,14 @@
 //! The bounds of the history, and the commands that move them (C-80 to C-82). The versions themselves are kept by the skip list.
 
 use protocol::command::Command;
-use protocol::history::{HistoryAction, HistoryStatus, EVERYTHING};
+use protocol::history::{EVERYTHING, HistoryAction, HistoryStatus};
 use protocol::transaction::{Action, Transaction};
 use protocol::watch::Happened;
 use protocol::{Index, LogTime};
 
 use super::execute::Unfinished;
 use super::operations::Applying;
-use super::{digest, upper_bound, Found, Outcome, Refusal, Store};
+use super::{Found, Outcome, Refusal, Store, digest, upper_bound};
 
 /// Where the history begins. This is part of the replicated state while history is on.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -117,7 +117,7 @@ impl Applying<'_> {
             }
             (HistoryAction::Off, Some(_)) => None,
             (HistoryAction::Compact(_) | HistoryAction::Trim(_), None) => {
-                return Outcome::HistoryRefused(Refusal::HistoryOff)
+                return Outcome::HistoryRefused(Refusal::HistoryOff);
             }
             (HistoryAction::Compact(to) | HistoryAction::Trim(to), Some(bounds)) => {
                 let compacted = if to == EVERYTHING { revision } else { to };

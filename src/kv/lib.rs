@@ -94,7 +94,7 @@ use base::pool::CountedHeap;
 use defragment::Defragmentation;
 use execute::Unfinished;
 use expiries::Expiries;
-pub use expiries::{expiry_bytes, Deadlines};
+pub use expiries::{Deadlines, expiry_bytes};
 use protocol::command::SINGLE_WRITE_LEVEL;
 use protocol::configuration::RECORDED_LEVEL;
 use protocol::reply::OpenLease;
@@ -111,21 +111,21 @@ pub use changes::{ChangeCounts, Changes, Gap, RecordedChange};
 pub use cursor::{Cursor, Revised, Window};
 pub use defragment::MOVE_RESERVE_BYTES;
 pub use history::{Bounds, HistoryLimit, HistorySize, KeyChange, OmittedValue};
-pub use memory::{Hold, ReaderLimits, RemovalCount, StoreMemory, REMOVAL_BYTES, UNCOUNTED_BYTES};
+pub use memory::{Hold, REMOVAL_BYTES, ReaderLimits, RemovalCount, StoreMemory, UNCOUNTED_BYTES};
 pub use named_leases::{NamedLeaseQuery, NamedLeases};
 pub use numbers::integer;
 pub use operations::Found;
 pub use outcome::{Executed, Fate, Outcome, Refusal, Reply};
 pub use program::property;
 pub use restored::{Contents, Features, Restored};
-pub use sessions::{CapturedSessions, Session, SessionError, RESULT_BYTES_MAX, SESSION_BYTES};
+pub use sessions::{CapturedSessions, RESULT_BYTES_MAX, SESSION_BYTES, Session, SessionError};
 pub use skiplist::{
-    write_bytes_max, Builder, Built, History, LoggedChange, OutOfOrder, Pinned, Range, Reader, ReplacedList as Retired,
-    ViewPinned, WithExpiry,
+    Builder, Built, History, LoggedChange, OutOfOrder, Pinned, Range, Reader, ReplacedList as Retired, ViewPinned,
+    WithExpiry, write_bytes_max,
 };
 pub use stamps::{Jump, Run, StampRecord, StampRecords, Stamps};
-pub use timeline::{expiry_at, Timeline};
-pub use transaction::{read, upper_bound, Paused, PausedRun, RangeCounts};
+pub use timeline::{Timeline, expiry_at};
+pub use transaction::{Paused, PausedRun, RangeCounts, read, upper_bound};
 pub use users::{Prediction, Users, UsersRefusal};
 pub use view::{ViewCounts, ViewsFull};
 

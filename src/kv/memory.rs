@@ -3,10 +3,10 @@
 use std::ops::Add;
 
 use base::pool::SPAN_BYTES;
-use protocol::transaction::Expiry;
 use protocol::Index;
+use protocol::transaction::Expiry;
 
-use super::{skiplist, Store};
+use super::{Store, skiplist};
 
 /// The memory that the removal of one key takes until its change is compacted and freed, in bytes.
 pub const REMOVAL_BYTES: u64 = skiplist::REMOVAL_BYTES;

@@ -4,13 +4,13 @@ use protocol::command::{self, Command, Operation};
 use protocol::transaction::{Expiry, Ttl};
 use protocol::{Index, LogTime};
 
+use super::Versioned;
 use super::changes::Cause;
 use super::cost::Grant;
 use super::expiries::Expiries;
 use super::outcome::{Outcome, Refusal};
 use super::skiplist::Writer;
 use super::transaction::{Progress, Results};
-use super::Versioned;
 use crate::limits;
 
 const _: () = assert!(limits::BATCH_OPERATIONS_MAX == command::BATCH_OPERATIONS_MAX);

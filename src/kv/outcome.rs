@@ -1,7 +1,7 @@
 //! Command outcomes and their conversion to protocol replies.
 
-use protocol::reply::{self, Answer, Detail, Effect, Reason, RefusedOperation, Status};
 use protocol::Index;
+use protocol::reply::{self, Answer, Detail, Effect, Reason, RefusedOperation, Status};
 
 use super::UsersRefusal;
 

@@ -11,7 +11,7 @@ use protocol::reply::Effect;
 use protocol::transaction::{Expiry, StepResult, Ttl};
 use protocol::{Index, LogTime};
 
-use super::numbers::{integer, Fraction};
+use super::numbers::{Fraction, integer};
 use super::operations::{Applying, Decimal, Found, Lifetime, Write, Written};
 use super::outcome::{Executed, Outcome, Refusal};
 use super::transaction::Results;
@@ -110,11 +110,7 @@ impl Applying<'_> {
                 Op::Stop => return (Outcome::TransactionResult { held: false }, None),
                 Op::Test(test) => {
                     held = holds(test, self.list.found(key), self.key_time);
-                    if held {
-                        Outcome::Exists
-                    } else {
-                        SKIPPED
-                    }
+                    if held { Outcome::Exists } else { SKIPPED }
                 }
                 Op::Get(_) => Outcome::Exists,
                 Op::Add(_) => {

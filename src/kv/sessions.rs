@@ -232,11 +232,7 @@ impl Sessions {
     }
 
     pub(super) fn close(&mut self, id: SessionId) -> Outcome {
-        if self.remove(id) {
-            Outcome::SessionClosed
-        } else {
-            Outcome::SessionExpired
-        }
+        if self.remove(id) { Outcome::SessionClosed } else { Outcome::SessionExpired }
     }
 
     /// Whether any session may hold a transaction result.

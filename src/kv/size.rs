@@ -17,10 +17,10 @@ use std::collections::BTreeMap;
 use protocol::accesses::{Access, AccessKind};
 use protocol::command::Command;
 use protocol::program::{Op, Property};
-use protocol::transaction::{Action, Step, Transaction, RESULTS_BYTES_MAX};
+use protocol::transaction::{Action, RESULTS_BYTES_MAX, Step, Transaction};
 
-use crate::limits::{value_bytes_max, FRACTION_BYTES_MAX, PROGRAM_COPIED_BYTES_MAX};
-use crate::{expiry_bytes, write_bytes_max, REMOVAL_BYTES, SESSION_BYTES};
+use crate::limits::{FRACTION_BYTES_MAX, PROGRAM_COPIED_BYTES_MAX, value_bytes_max};
+use crate::{REMOVAL_BYTES, SESSION_BYTES, expiry_bytes, write_bytes_max};
 
 /// The most that a command allocates, apart from the removal of ranges.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -1,8 +1,8 @@
 //! Reader threads running concurrently with the writer on real hardware, for sanitizers. The tests are
 //! bounded by counts and use no clocks or sleeps.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::LazyLock;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 
 use super::*;

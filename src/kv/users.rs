@@ -16,8 +16,8 @@ use std::sync::Arc;
 
 use protocol::command::Command;
 use protocol::keys::ends_within_prefix;
-use protocol::roles::{Permission, Role, ROOT_NAME};
-use protocol::users::{Account, Grant, Rights, User, UserList, UserTable, DEFAULT_NAME};
+use protocol::roles::{Permission, ROOT_NAME, Role};
+use protocol::users::{Account, DEFAULT_NAME, Grant, Rights, User, UserList, UserTable};
 use protocol::{Index, LogTime, UserId};
 
 use super::digest;

@@ -10,11 +10,11 @@
 //! 3. *Draining.* No reader uses the view. In bounded steps, its versions are passed to another view that needs them, or are
 //!    unlinked and retired like any other version. Its place in the table is then free.
 
-use protocol::request::ViewId;
 use protocol::Index;
+use protocol::request::ViewId;
 
 use super::fifo::Fifo;
-use super::sync::{AtomicU64, Ordering, CLIENT_VIEWS, VIEWS};
+use super::sync::{AtomicU64, CLIENT_VIEWS, Ordering, VIEWS};
 use crate::limits;
 
 /// No view can be opened, because [`limits::VIEWS_MAX`] views ([`limits::SNAPSHOT_VIEWS_MAX`] for snapshots) are open or still closing.
@@ -132,11 +132,7 @@ impl<H> Views<H> {
     /// Returns the slots that may hold a view, from the first one on.
     #[inline]
     fn used(&self) -> &[Option<View<H>>] {
-        if self.may_have_views {
-            &self.places
-        } else {
-            &[]
-        }
+        if self.may_have_views { &self.places } else { &[] }
     }
 
     /// Opens a view. `prepare` is called with its slot before other threads can find it.

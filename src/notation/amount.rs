@@ -1,6 +1,6 @@
 //! Whole numbers, and the rules that sizes and durations add to those of their libraries.
 
-use super::{unquoted, Notation, ParseError};
+use super::{Notation, ParseError, unquoted};
 
 fn whole(text: &str) -> Result<u64, ParseError> {
     let typed = checked(text, "a whole number")?;

@@ -6,7 +6,7 @@ use diagnostics::{Limit, Selection, Subject};
 use protocol::users::is_name;
 
 use super::list::{items, tight};
-use super::{unquoted, Notation, ParseError, Size};
+use super::{Notation, ParseError, Size, unquoted};
 
 const EXAMPLE: &str = "write for example user=app,requests=1000 or address=10.0.0.7,bytes=10MiB";
 
@@ -85,7 +85,7 @@ pub fn selection(text: &str) -> Result<Selection, String> {
             _ => {
                 return Err(format!(
                     "`{item}` is not expected; give each of id=ID, user=NAME and address=IP at most once"
-                ))
+                ));
             }
         }
     }

@@ -22,22 +22,22 @@ mod time;
 mod truth;
 mod unprintable;
 
-pub use clients::{selection, Limits};
-pub use encoding::{decode, Decoder};
+pub use clients::{Limits, selection};
+pub use encoding::{Decoder, decode};
 pub use environment::{forget_empty_variables, forget_variables_of_clients, set_variable_of};
 pub use file::read_at_most;
-pub use flag::{variable_or_flag, FlagReader};
+pub use flag::{FlagReader, variable_or_flag};
 pub use list::items;
 pub use log_file::{log_file_options, restrict_log_file};
-pub use object::{encryption_key, Object, Secrets};
+pub use object::{Object, Secrets, encryption_key};
 pub use path::{
-    behind_links, existing_or_intended, intended_path, refuse_url, sync_directory, unless_unsupported, Intended,
+    Intended, behind_links, existing_or_intended, intended_path, refuse_url, sync_directory, unless_unsupported,
 };
-pub use peers::{conflict, Peers};
-pub use point::{full_time, local_time, rfc_3339, Dated, Point, Undated};
+pub use peers::{Peers, conflict};
+pub use point::{Dated, Point, Undated, full_time, local_time, rfc_3339};
 pub use quotes::{quoted, unquoted};
 pub use size::Size;
-pub use time::{duration, Millis};
+pub use time::{Millis, duration};
 pub use truth::truth;
 pub use unprintable::{is_unprintable, printable_json};
 

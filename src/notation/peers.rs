@@ -7,7 +7,7 @@ use protocol::format::Member;
 use protocol::{Incarnation, NodeId};
 
 use super::list::{items, tight};
-use super::{unquoted, Notation, ParseError};
+use super::{Notation, ParseError, unquoted};
 
 /// The initial members of a cluster, in the order given: `ID=CLIENT/PEER,...`. See [`items`] for the accepted separators.
 #[derive(Clone, Debug, PartialEq, Eq)]

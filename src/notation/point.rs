@@ -6,12 +6,12 @@ use std::fmt;
 use std::str::FromStr;
 
 use base::exit_code;
-use jiff::tz::TimeZone;
 use jiff::Timestamp;
-use protocol::timeline::RevisionAt;
+use jiff::tz::TimeZone;
 use protocol::Index;
+use protocol::timeline::RevisionAt;
 
-use super::{unquoted, Millis, Notation as _};
+use super::{Millis, Notation as _, unquoted};
 
 /// A time that is further ahead of this machine's clock is a mistake, such as yesterday's time without its date.
 const AHEAD_SECONDS_MAX: i64 = 60;

@@ -3,11 +3,11 @@
 use std::fmt;
 use std::time::Duration;
 
-use jiff::fmt::friendly::SpanParser;
 use jiff::SpanRelativeTo;
+use jiff::fmt::friendly::SpanParser;
 
 use super::amount::{checked, wrong};
-use super::{unquoted, Notation, ParseError};
+use super::{Notation, ParseError, unquoted};
 
 /// A duration in milliseconds: `250`, `250ms`, `1.5 s`, `2 min`, `1m30s`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd)]

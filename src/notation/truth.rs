@@ -1,6 +1,6 @@
 //! Boolean values.
 
-use super::{unquoted, Notation, ParseError};
+use super::{Notation, ParseError, unquoted};
 
 /// Parses `true`, `yes`, `on`, `1` and their opposites, ignoring case.
 pub fn truth(text: &str) -> Result<bool, ParseError> {

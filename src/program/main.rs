@@ -21,7 +21,7 @@ use raftkv::system;
 
 use backups::archives::{self, ArchiveVerb};
 use backups::reader::read_backup;
-use backups::{open_backup, recover, run_snapshot, RecoverVerb, SnapshotVerb, RECOVER_EXAMPLES, SNAPSHOT_EXAMPLES};
+use backups::{RECOVER_EXAMPLES, RecoverVerb, SNAPSHOT_EXAMPLES, SnapshotVerb, open_backup, recover, run_snapshot};
 
 #[global_allocator]
 static ALLOCATOR: base::pool::Allocator = base::pool::Allocator;
@@ -264,11 +264,7 @@ fn parse(words: &[OsString]) -> Result<(Line, ArgMatches), clap::Error> {
 /// and scripts run the client's commands in loops.
 fn commands_for(words: &[OsString]) -> clap::Command {
     let is_other = |word: &str| Command::has_subcommand(word) && !cli::ClientCommand::has_subcommand(word);
-    if words.iter().filter_map(|word| word.to_str()).any(is_other) {
-        Line::command()
-    } else {
-        ClientLine::command()
-    }
+    if words.iter().filter_map(|word| word.to_str()).any(is_other) { Line::command() } else { ClientLine::command() }
 }
 
 /// Returns the matches of the innermost subcommand.

@@ -4,11 +4,11 @@
 use std::cmp::Reverse;
 
 use base::time::Time;
-use protocol::message::Capacity;
 use protocol::Index;
+use protocol::message::Capacity;
 
 use super::progress::Progress;
-use super::{quorum, Raft, Role};
+use super::{Raft, Role, quorum};
 use crate::limits;
 
 /// The capacity of this node and, on a leader, of a majority.

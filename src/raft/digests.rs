@@ -12,10 +12,10 @@
 use std::collections::VecDeque;
 
 use base::time::{Span, Time};
-use protocol::message::{AppendEntries, AppendReply, Attachment, DigestCheck, DIGEST_BITS};
+use protocol::message::{AppendEntries, AppendReply, Attachment, DIGEST_BITS, DigestCheck};
 use protocol::{Index, NodeId};
 
-use super::{quorum, Raft, Role, Stop};
+use super::{Raft, Role, Stop, quorum};
 use crate::limits;
 
 /// How long the leader waits for a majority to agree before it may start the next comparison.

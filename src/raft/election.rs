@@ -9,7 +9,7 @@ use protocol::{EntryId, Index, NodeId, Round, Term};
 use super::backoff::Backoff;
 use super::progress::Progress;
 use super::slow_leader::Departures;
-use super::{quorum, Campaign, Follower, Leader, Raft, Role};
+use super::{Campaign, Follower, Leader, Raft, Role, quorum};
 
 /// C-15: the delay per rank before an early PreVote (see [`Raft::start_early`]). `RANK_SPREAD` adds jitter to separate nodes of equal rank.
 const RANK_STEP: Span = Span::millis(15);

@@ -23,7 +23,7 @@ use protocol::message::Capacity;
 use protocol::{Index, NodeId};
 
 use super::progress::Progress;
-use super::{quorum, Raft, Role};
+use super::{Raft, Role, quorum};
 use crate::limits;
 
 /// A write that needed a follower with this lag would outlast its client's timeout.

@@ -202,7 +202,7 @@ pub use ready::{
 };
 pub use replication::AFTER_TRANSFER;
 pub use rollbacks::{can_follow, may_lack_removals};
-pub use short_copy::{worst_electable, WithheldVote};
+pub use short_copy::{WithheldVote, worst_electable};
 pub use slow_leader::log_pause_max;
 pub use snapshot::{HeldFor, Retention};
 pub use succession::{Claim, LeaderFault, Obstacle, Slowness};

@@ -9,7 +9,7 @@ use protocol::{Entry, EntryHeader, EntryId, EntryKind, Incarnation, Index, NodeI
 
 use super::progress::Progress;
 use super::ready::{ChangeRefused, Proposal, ProposeError};
-use super::{quorum, Raft, Role};
+use super::{Raft, Role, quorum};
 
 /// The configurations in the log, starting with the newest one that is known to be committed.
 #[derive(Clone, Debug)]

@@ -2,8 +2,8 @@
 
 use base::time::Time;
 
-use super::ready::Append;
 use super::Raft;
+use super::ready::Append;
 
 impl Raft {
     /// Sends all messages that wait for a sync, as if the sync had completed.

@@ -9,10 +9,10 @@
 //! Clocks need not be synchronised, because each node only measures a duration on its own clock.
 
 use base::time::{Span, Time};
-use protocol::message::AppendReply;
 use protocol::Round;
+use protocol::message::AppendReply;
 
-use super::{quorum, Raft, Role};
+use super::{Raft, Role, quorum};
 use crate::limits;
 
 /// How many times per lease span the leader may ask followers to renew their promise not to vote. The leader remembers only this many

@@ -9,7 +9,7 @@ use protocol::{
 
 use super::progress::{Progress, State};
 use super::ready::{LogReadRequest, LogReadResponse, LogReadResult, Proposal, ProposeError, ReadPurpose};
-use super::{membership, quorum, Follower, Raft, Role};
+use super::{Follower, Raft, Role, membership, quorum};
 
 /// The size of an entry excluding its body, in bytes.
 pub(super) const HEADER_BYTES: usize = 64;

@@ -128,11 +128,7 @@ impl Raft {
     /// leaders have them.
     pub fn durable_commit(&self) -> Index {
         let is_term_durable = self.durable_hard_state.term == self.hard_state.term;
-        if is_term_durable {
-            self.commit.min(self.log.durable())
-        } else {
-            Index(0)
-        }
+        if is_term_durable { self.commit.min(self.log.durable()) } else { Index(0) }
     }
 
     /// Whether this node has refused a leader that lacks settled entries, and has found none since that has them.

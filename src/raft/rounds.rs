@@ -9,7 +9,7 @@ use protocol::message::Message;
 use protocol::{Index, LogTime, NodeId, Round};
 
 use super::ready::{ReadRefused, ReadState};
-use super::{quorum, Follower, Leader, Raft, Role};
+use super::{Follower, Leader, Raft, Role, quorum};
 use crate::limits;
 
 /// The origin of a request for a read index.

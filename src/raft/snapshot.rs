@@ -150,11 +150,7 @@ impl Raft {
         self.commit_up_to(index.max(self.commit));
         // Committed entries are in the log of every leader of this or a later term.
         self.note_committed_matched();
-        if kept {
-            Installed::KeptTail
-        } else {
-            Installed::Restarted
-        }
+        if kept { Installed::KeptTail } else { Installed::Restarted }
     }
 
     /// The reason why a snapshot that ends at `end` cannot belong to the same history as the log, if there is one.

@@ -1,8 +1,8 @@
 //! The core's part in detecting that this node is stalled (C-175). The replica makes that judgement.
 
 use base::time::Time;
-use protocol::disk::DiskReport;
 use protocol::NodeId;
+use protocol::disk::DiskReport;
 
 use super::{Raft, Role};
 

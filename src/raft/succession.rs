@@ -24,9 +24,9 @@ use std::cmp::Reverse;
 
 use base::sabotage;
 use base::time::Time;
+use protocol::NodeId;
 use protocol::format::Member;
 use protocol::suitability::{Reach, Suitability, VoterSet};
-use protocol::NodeId;
 
 use super::fitness::{Disk, Fitness};
 use super::progress::Progress;

@@ -1,22 +1,22 @@
 //! A prefix in a bucket, for objects of any size. A request is repeated after a failure that may pass.
 
 use std::io::{self, Read};
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use ureq::http::{Response, StatusCode};
 use ureq::{Body, BodyReader};
 
-use crate::error::{quoted, Kind};
+use crate::Error;
+use crate::error::{Kind, quoted};
 use crate::host::context;
-use crate::http::{text_of, Http};
+use crate::http::{Http, text_of};
 use crate::login::{InstanceRole, Login};
-use crate::place::{checksum, split, Call, Place, CHECKSUM_HEADER};
+use crate::place::{CHECKSUM_HEADER, Call, Place, checksum, split};
 use crate::profile::Profile;
 use crate::replies::{Item, Refusal, Reply};
 use crate::retry::{Backoff, Failure};
-use crate::Error;
 
 /// A larger object goes in parts of this size, or larger ones if it would otherwise have too many.
 const PART_BYTES: u64 = 16 << 20;

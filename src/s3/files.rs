@@ -63,7 +63,7 @@ impl FileRead for Files {
             path if path == self.credentials.as_deref() => "",
             _ => {
                 return std::fs::read(path)
-                    .map_err(|error| Error::config_invalid(format!("cannot read {path}: {error}")))
+                    .map_err(|error| Error::config_invalid(format!("cannot read {path}: {error}")));
             }
         };
         let mut lines = Vec::new();

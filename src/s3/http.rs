@@ -9,12 +9,12 @@ use bytes::Bytes;
 use ipnet::IpNet;
 use reqsign_core::HttpSend;
 use ureq::http::{Method, Request, Response, Uri};
-use ureq::tls::{parse_pem, Certificate, PemItem, RootCerts, TlsConfig};
+use ureq::tls::{Certificate, PemItem, RootCerts, TlsConfig, parse_pem};
 use ureq::{Agent, Body, Proxy, ProxyProtocol};
 
 use crate::host::variable;
 use crate::profile::Profile;
-use crate::{Error, CONNECTIONS_MAX};
+use crate::{CONNECTIONS_MAX, Error};
 
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 const REPLY_BYTES_MAX: u64 = 16 << 20;
@@ -59,11 +59,7 @@ impl Http {
     pub(crate) fn send(&self, request: Request<&[u8]>) -> Result<Response<Body>, ureq::Error> {
         let agent = self.agent_for(request.uri());
         let has_body = [Method::PUT, Method::POST].contains(request.method());
-        if has_body {
-            agent.run(request)
-        } else {
-            agent.run(request.map(|_| ()))
-        }
+        if has_body { agent.run(request) } else { agent.run(request.map(|_| ())) }
     }
 
     /// Like [`Http::send`]. The deadline also applies to reading the reply's body.
@@ -73,11 +69,7 @@ impl Http {
     }
 
     fn agent_for(&self, uri: &Uri) -> &Agent {
-        if uses_proxy(uri, &self.exceptions) {
-            &self.proxied
-        } else {
-            &self.direct
-        }
+        if uses_proxy(uri, &self.exceptions) { &self.proxied } else { &self.direct }
     }
 }
 

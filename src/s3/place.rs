@@ -1,17 +1,17 @@
 //! A prefix in a bucket, and the signed requests for its objects.
 
-use base64::engine::general_purpose::STANDARD as BASE64;
 use base64::Engine as _;
-use percent_encoding::{utf8_percent_encode, AsciiSet, NON_ALPHANUMERIC};
+use base64::engine::general_purpose::STANDARD as BASE64;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use pollster::block_on;
 use reqsign_aws_v4::{Credential, RequestSigner};
 use reqsign_core::{Context, SignRequest as _};
-use ring::digest::{digest, SHA256};
+use ring::digest::{SHA256, digest};
 use ureq::http::{Request, Uri};
 
+use crate::Error;
 use crate::host::context;
 use crate::retry::Failure;
-use crate::Error;
 
 pub(crate) const CHECKSUM_HEADER: &str = "x-amz-checksum-sha256";
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');

@@ -4,9 +4,9 @@ use pollster::block_on;
 use reqsign_aws_v4::SharedConfig;
 use reqsign_core::Context;
 
-use crate::files::Files;
-use crate::host::{named_profile, FILE_VARIABLES};
 use crate::Error;
+use crate::files::Files;
+use crate::host::{FILE_VARIABLES, named_profile};
 
 /// With a variable from each of these groups, no file is needed unless a profile is named.
 const SUFFICIENT: [&[&str]; 4] =
@@ -112,8 +112,8 @@ fn of_s3(section: &reqsign_aws_v4::Profile, setting: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::host::tests::home;
     use crate::host::PROFILE_VARIABLES;
+    use crate::host::tests::home;
 
     fn url(config: &str, credentials: &str, variables: &[(&str, &str)]) -> Option<String> {
         let (_dir, context) = home(config, credentials, variables);

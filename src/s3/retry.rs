@@ -50,11 +50,7 @@ impl From<reqsign_core::Error> for Failure {
     fn from(error: reqsign_core::Error) -> Failure {
         let cause = std::error::Error::source(&error).map(|cause| format!(": {cause}")).unwrap_or_default();
         let why = format!("cannot log in: {error}{cause}");
-        if error.is_retryable() {
-            Failure::Temporary(why)
-        } else {
-            Failure::Permanent(why)
-        }
+        if error.is_retryable() { Failure::Temporary(why) } else { Failure::Permanent(why) }
     }
 }
 

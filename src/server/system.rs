@@ -11,11 +11,11 @@ use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 
 use base::time::{Span, Time};
-use rustix::event::{poll, PollFd, PollFlags};
+use rustix::event::{PollFd, PollFlags, poll};
 use rustix::io::retry_on_intr;
-use rustix::process::{getrlimit, setrlimit, Resource, Rlimit};
-use rustix::rand::{getrandom, GetRandomFlags};
-use rustix::time::{clock_gettime, ClockId};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use rustix::rand::{GetRandomFlags, getrandom};
+use rustix::time::{ClockId, clock_gettime};
 
 /// Returns the current time on a monotonic clock that keeps running while the machine is suspended (C-14, C-25).
 pub fn now() -> Time {

@@ -1,6 +1,6 @@
 //! The limits of the log, snapshot files and disk space, each with its unit and its reason.
 
-use base::limits::{segment_bytes_min, KEY_BYTES_MAX, SEGMENT_FILL_BYTES, STORED_VALUE_BYTES_MAX};
+use base::limits::{KEY_BYTES_MAX, SEGMENT_FILL_BYTES, STORED_VALUE_BYTES_MAX, segment_bytes_min};
 
 // Bounds and defaults of settings.
 

@@ -31,11 +31,7 @@ pub fn wait_for<T>(limit: Duration, what: &str, mut ready: impl FnMut() -> Optio
 
 /// The amount of work for a test: `small` by default, `full` with `RAFTKV_AMOUNT=full`, as `.ci/search` sets it.
 pub fn amount<T>(small: T, full: T) -> T {
-    if std::env::var_os("RAFTKV_AMOUNT").is_some_and(|amount| amount == "full") {
-        full
-    } else {
-        small
-    }
+    if std::env::var_os("RAFTKV_AMOUNT").is_some_and(|amount| amount == "full") { full } else { small }
 }
 
 /// The seed for randomised tests. The property tests use the same seed: fixed in `.cargo/config.toml`, fresh in `.ci/search`.

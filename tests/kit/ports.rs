@@ -3,7 +3,7 @@
 use std::fs::{File, OpenOptions};
 use std::sync::Arc;
 
-use rustix::fs::{flock, FlockOperation};
+use rustix::fs::{FlockOperation, flock};
 
 /// Ten ports for each of up to nine nodes, below the ephemeral port range. A file lock keeps two tests from sharing a range,
 /// even across processes.

@@ -4,8 +4,8 @@
 //! load, sixteen clusters get so little CPU time that their own timeouts expire. A further test therefore begins only
 //! while few threads wait for a core.
 
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 /// The number of tests that may run on the busiest machine.

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use testkit::wait_for;
 
 use crate::harness::raw::{self, connect};
-use crate::harness::{assert_refused, said, wait_until, Cluster, Killed, Setup};
+use crate::harness::{Cluster, Killed, Setup, assert_refused, said, wait_until};
 
 const LONG: Duration = Duration::from_secs(30);
 const MONITORING: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/packaging/monitoring");

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use health::Kind;
 
 use crate::harness::raw::http_get;
-use crate::harness::{wait_until, Cluster, Setup, LONG};
+use crate::harness::{Cluster, LONG, Setup, wait_until};
 
 const ALERTS: &str = include_str!("../../packaging/monitoring/alerts.yml");
 

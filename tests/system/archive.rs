@@ -7,12 +7,12 @@ use std::time::Instant;
 use client::{FetchError, Index, SnapshotFetch};
 use protocol::log_fetch::LogFetch;
 use protocol::snapshot::GoneReason;
-use rustix::fs::{renameat_with, RenameFlags, CWD};
-use rustix::process::{kill_process, Pid, Signal};
+use rustix::fs::{CWD, RenameFlags, renameat_with};
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
-use crate::harness::load::{parse_export, Load};
-use crate::harness::{assert_refused, raftkv, succeeded, wait_until, Cluster, Killed, Setup, LONG};
+use crate::harness::load::{Load, parse_export};
+use crate::harness::{Cluster, Killed, LONG, Setup, assert_refused, raftkv, succeeded, wait_until};
 use crate::members::{member, start_waiting};
 
 fn location(cluster: &Cluster) -> String {

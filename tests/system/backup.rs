@@ -16,7 +16,7 @@ use serde_json::Value;
 use testkit::wait_for;
 
 use crate::harness::load::{Load, PACE};
-use crate::harness::{assert_refused, flip, raftkv, succeeded, text, wait_until, Cluster, Setup, LONG};
+use crate::harness::{Cluster, LONG, Setup, assert_refused, flip, raftkv, succeeded, text, wait_until};
 
 const KEYS: u64 = 400;
 

@@ -6,7 +6,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
-use crate::harness::{assert_refused, raftkv, succeeded, text, wait_until, Cluster, Killed, LONG};
+use crate::harness::{Cluster, Killed, LONG, assert_refused, raftkv, succeeded, text, wait_until};
 
 /// A node with one key, and a directory with empty backups of it from these years.
 fn with_backups(name: &str, years: &[u32]) -> (Cluster, PathBuf, Vec<PathBuf>) {

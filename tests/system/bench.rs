@@ -7,10 +7,10 @@ use std::os::unix::process::ExitStatusExt as _;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use rustix::process::{kill_process, Pid, Signal};
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
-use crate::harness::{interruptible, raftkv, wait_until, Cluster, Killed, Setup};
+use crate::harness::{Cluster, Killed, Setup, interruptible, raftkv, wait_until};
 
 /// A timeout long enough that a stalled machine causes no election, which would make the requests in flight fail.
 const ELECTION_TIMEOUT: &str = "4s";

@@ -8,8 +8,8 @@ use std::time::Duration;
 use testkit::{amount, wait_for};
 
 use crate::harness::again::in_own_network;
-use crate::harness::load::{parse_export, Load};
-use crate::harness::{assert_refused, text, wait_until, Cluster, Setup};
+use crate::harness::load::{Load, parse_export};
+use crate::harness::{Cluster, Setup, assert_refused, text, wait_until};
 
 const LONG: Duration = Duration::from_secs(30);
 

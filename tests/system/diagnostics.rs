@@ -5,12 +5,12 @@ use std::net::TcpStream;
 use std::process::{Command, Stdio};
 
 use client::{Client, Settings};
-use serde_json::{json, Value};
+use serde_json::{Value, json};
 use testkit::wait_for;
 
 use crate::harness::load::Load;
 use crate::harness::raw::{connect, exchange};
-use crate::harness::{raftkv, text, wait_until, Cluster, Killed, Setup, LONG};
+use crate::harness::{Cluster, Killed, LONG, Setup, raftkv, text, wait_until};
 
 /// Runs a command with `-o json`, and returns its exit code and its output, which is null after an error.
 pub(crate) fn run(cluster: &Cluster, arguments: &[&str]) -> (i32, Value) {
@@ -226,10 +226,9 @@ fn keys_and_clients_are_shown_only_to_those_who_may_see_them_c93() {
         assert!(code == 200 && !response.contains("secret"), "{response}");
     }
     let mut anonymous = Client::new(Settings::new(vec![cluster.endpoints()])).expect("a client");
-    assert!(["overview"]
-        .iter()
-        .chain(&private)
-        .all(|query| anonymous.diagnostics(&cluster.endpoints(), query).is_err()));
+    assert!(
+        ["overview"].iter().chain(&private).all(|query| anonymous.diagnostics(&cluster.endpoints(), query).is_err())
+    );
     cluster.client_flags = ["--user", "app", "--password-file", &password].map(str::to_owned).into();
     assert_eq!(["usage", "top", "clients", "doctor"].map(|command| run(&cluster, &[command]).0), [7; 4]);
     for command in ["top --slow", "clients close user=root", "clients limit user=root requests=1", "clients limit"] {

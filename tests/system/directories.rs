@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Command;
 
 use crate::harness::load::Load;
-use crate::harness::{raftkv, wait_until, Cluster, Setup, LONG};
+use crate::harness::{Cluster, LONG, Setup, raftkv, wait_until};
 
 /// Copies a node's directory as a snapshot of its volume would.
 fn copy_data(cluster: &mut Cluster, node: usize, to: &Path) {

@@ -2,7 +2,7 @@
 //! is restored. The cluster keeps serving throughout.
 #![cfg(debug_assertions)]
 
-use crate::harness::{raftkv, succeeded, text, Cluster, Setup, LONG};
+use crate::harness::{Cluster, LONG, Setup, raftkv, succeeded, text};
 
 /// The planted bug. It is enabled on all nodes, but affects only node 1.
 const BUG: (&str, &str) = ("RAFTKV_SABOTAGE", "write-counted-twice");

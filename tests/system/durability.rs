@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use testkit::wait_for;
 
-use crate::harness::{wait_until, Cluster, Setup};
+use crate::harness::{Cluster, Setup, wait_until};
 
 const LONG: Duration = Duration::from_secs(30);
 /// On a fast disk, a sync could finish first even if the reply did not wait for it.

@@ -16,7 +16,7 @@ use protocol::{RequestId, Sequence, SessionId};
 use testkit::wait_for;
 
 use crate::harness::raw::{encoded_hello, parsed, read_frame};
-use crate::harness::{wait_until, Cluster, LONG};
+use crate::harness::{Cluster, LONG, wait_until};
 
 /// A raw client with no retry logic. It sends exactly the requests that the test gives it.
 struct Wire {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::harness::{assert_refused, wait_until, Cluster};
+use crate::harness::{Cluster, assert_refused, wait_until};
 
 const LONG: Duration = Duration::from_secs(30);
 

@@ -1,12 +1,12 @@
 //! Finding and stopping a client that floods, between real processes. `tests/sim/tests/floods` has the details.
 
-use serde_json::{json, Value};
+use serde_json::{Value, json};
 use support::resp::Resp;
 use testkit::wait_for;
 
 use crate::diagnostics::{get, list, report, run, until};
 use crate::harness::load::Load;
-use crate::harness::{assert_refused, wait_until, Cluster, Setup, LONG};
+use crate::harness::{Cluster, LONG, Setup, assert_refused, wait_until};
 
 /// Starts three nodes with Redis ports and one file of settings.
 fn start(name: &str, settings: &str) -> Cluster {

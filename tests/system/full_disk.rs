@@ -13,12 +13,12 @@ use std::time::Duration;
 
 use base::disk::{Disk, DiskReserve};
 use protocol::reply::{Effect, Reason};
-use rustix::fs::{fallocate, FallocateFlags};
+use rustix::fs::{FallocateFlags, fallocate};
 use testkit::wait_for;
 
 use crate::harness::load::Load;
-use crate::harness::raw::{connect, exchange, http_get, GRPC_GREETING};
-use crate::harness::{assert_refused, wait_until, Cluster, Setup, LONG};
+use crate::harness::raw::{GRPC_GREETING, connect, exchange, http_get};
+use crate::harness::{Cluster, LONG, Setup, assert_refused, wait_until};
 
 /// A type of file system to test on.
 #[derive(Clone, Copy, Debug)]

@@ -9,7 +9,7 @@ use serde_json::Value;
 use testkit::wait_for;
 
 use crate::harness::load::Load;
-use crate::harness::{wait_until, Cluster, Setup, LONG};
+use crate::harness::{Cluster, LONG, Setup, wait_until};
 use crate::snapshots;
 
 /// Reads a key at a past revision from one node's own state.

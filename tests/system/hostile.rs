@@ -10,14 +10,14 @@ use protocol::command::Command;
 use protocol::format::{Hello, HelloReply};
 use protocol::reply::{Reply, ReplyBody, Status};
 use protocol::request::{ReadMode, Request, RequestHeader, Scan, ViewId};
-use protocol::{frame, Index, RequestId};
+use protocol::{Index, RequestId, frame};
 use testkit::wait_for;
 
 use crate::harness::load::Load;
 use crate::harness::raw::{
     connect, encoded, encoded_hello, exchange, fix_checksum, greeted, http_get, parsed, read_frame, welcomed,
 };
-use crate::harness::{wait_until, Cluster, Killed, Setup};
+use crate::harness::{Cluster, Killed, Setup, wait_until};
 
 const LONG: Duration = Duration::from_secs(30);
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use testkit::wait_for;
 
-use crate::harness::{assert_refused, succeeded, text, Cluster};
+use crate::harness::{Cluster, assert_refused, succeeded, text};
 
 /// Runs the client with `input` on its standard input.
 fn piped(cluster: &Cluster, arguments: &[&str], input: &[u8]) -> Output {

@@ -12,7 +12,7 @@ use std::process::Command;
 use testkit::wait_for;
 
 use crate::harness::again::in_own_network;
-use crate::harness::{flip, raftkv, said, wait_until, Killed, LONG};
+use crate::harness::{Killed, LONG, flip, raftkv, said, wait_until};
 
 const ROUTER: &str = "echo 'hosts: files' > nsswitch && mount --bind nsswitch /etc/nsswitch.conf && \
                       ip link add name outer up type bridge && ip address add 10.77.0.1/24 dev outer && \

@@ -7,7 +7,7 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 
 use testkit::wait_for;
 
-use crate::harness::{interruptible, raftkv, wait_until, Cluster, Killed, LONG};
+use crate::harness::{Cluster, Killed, LONG, interruptible, raftkv, wait_until};
 use crate::locks::{command, read, run_ok, signal, start, wait_exit};
 
 /// A script that starts a program and waits for it.

@@ -6,7 +6,7 @@ use std::fs;
 use testkit::wait_for;
 
 use crate::harness::{Cluster, LONG};
-use crate::snapshots::{cluster, BY_HAND};
+use crate::snapshots::{BY_HAND, cluster};
 
 const SAFETY_COPY: &str = "snapshot-safety.copy";
 const MARK: &str = "log-end.mark";

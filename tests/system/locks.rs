@@ -10,7 +10,7 @@ use std::time::Duration;
 use base::random::SplitMix64;
 use testkit::wait_for;
 
-use crate::harness::{raftkv, text, wait_until, Cluster, LONG};
+use crate::harness::{Cluster, LONG, raftkv, text, wait_until};
 
 /// Builds the command `raftkv ARGUMENTS`, to run in its own process group in the cluster's directory.
 pub fn command(cluster: &Cluster, arguments: &[&str]) -> Command {

@@ -8,8 +8,8 @@ use base::random::SplitMix64;
 use serde_json::Value;
 use testkit::wait_for;
 
-use crate::harness::load::{parse_export, Ledger, Load};
-use crate::harness::{raftkv, succeeded, wait_until, Cluster, Setup, LONG};
+use crate::harness::load::{Ledger, Load, parse_export};
+use crate::harness::{Cluster, LONG, Setup, raftkv, succeeded, wait_until};
 
 /// Runs `raftkv member ...`, which must succeed.
 pub(crate) fn member(cluster: &Cluster, arguments: &[&str]) -> String {

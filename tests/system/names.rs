@@ -9,7 +9,7 @@ use std::process::{Command, Output};
 use std::time::Duration;
 
 use crate::harness::again::in_own_network;
-use crate::harness::{raftkv, text, wait_until, Killed};
+use crate::harness::{Killed, raftkv, text, wait_until};
 
 const LONG: Duration = Duration::from_secs(30);
 /// Gives this machine the address 10.99.0.1, alone on its network, and mounts two files from the working directory over those in `/etc`.
@@ -178,11 +178,9 @@ fn a_node_does_not_follow_the_default_route_into_another_network_c330() {
     let Some(folder) = inside() else { return };
     rename(&folder, "127.0.1.1 kv-0");
     change_address("add", "10.97.0.1");
-    assert!(Command::new("ip")
-        .args("route add default via 10.97.0.254".split(' '))
-        .status()
-        .expect("ip runs")
-        .success());
+    assert!(
+        Command::new("ip").args("route add default via 10.97.0.254".split(' ')).status().expect("ip runs").success()
+    );
     let node = Named::spawn(&folder, FLAGS);
     wait_until(LONG, "the private socket", || TcpStream::connect("10.99.0.1:7400").is_ok());
 

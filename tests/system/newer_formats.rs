@@ -8,15 +8,15 @@ use std::process::{Command, Output};
 use std::sync::Arc;
 
 use base::disk::Disk;
+use protocol::FEATURE_LEVEL;
 use protocol::format::{Hello, HelloReply, Purpose};
 use protocol::frame::{self, Frame};
 use protocol::snapshot::{Chunk, Transfer};
-use protocol::FEATURE_LEVEL;
 use serde_json::Value;
 use storage::snapshot::{self, Backup, Summary};
 
-use crate::harness::raw::{read_frame, FRAME_BYTES_MAX};
-use crate::harness::{raftkv, Cluster};
+use crate::harness::raw::{FRAME_BYTES_MAX, read_frame};
+use crate::harness::{Cluster, raftkv};
 
 /// A snapshot file, and the description with which a node offers it.
 #[derive(Clone)]

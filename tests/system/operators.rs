@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use crate::harness::{raftkv, said, wait_until, Cluster, Setup, LONG};
+use crate::harness::{Cluster, LONG, Setup, raftkv, said, wait_until};
 
 /// Runs a line of `sh` in which `$0` is the program. Returns the exit code and all output.
 fn shell(dir: &Path, line: &str) -> (i32, String) {

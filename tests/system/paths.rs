@@ -5,7 +5,7 @@ use std::os::unix::fs::symlink;
 use std::path::Path;
 use std::process::{Command, Output};
 
-use crate::harness::{raftkv, wait_until, Cluster, Setup};
+use crate::harness::{Cluster, Setup, raftkv, wait_until};
 
 fn run_in(dir: &Path, line: &str) -> Output {
     Command::new(raftkv()).env_clear().current_dir(dir).args(line.split(' ')).output().expect("it runs")

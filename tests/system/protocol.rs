@@ -10,8 +10,8 @@ use protocol::reply::{Effect, Fate, Reason, Reply, ReplyBody, Status};
 use protocol::request::{Request, RequestHeader, Scan};
 use protocol::{Index, RequestId, Sequence, SessionId};
 
-use crate::harness::raw::{encoded, fix_checksum, greeted, read_frame, FRAME_BYTES_MAX};
 use crate::harness::Cluster;
+use crate::harness::raw::{FRAME_BYTES_MAX, encoded, fix_checksum, greeted, read_frame};
 
 /// The documented size limit of a client's frame, including its length field.
 const CLIENT_FRAME_BYTES_MAX: usize = 1_060_368;

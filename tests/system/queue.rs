@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use client::{Command, Lease, Queue, Request, Settings};
 use testkit::wait_for;
 
-use crate::harness::{raw, Cluster, Proxy, LONG};
+use crate::harness::{Cluster, LONG, Proxy, raw};
 
 fn worker(cluster: &Cluster) -> (Queue, Lease) {
     let endpoints = (0..cluster.size).map(|node| cluster.ports.client(node)).collect();

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::harness::load::{parse_export, Load};
+use crate::harness::load::{Load, parse_export};
 use crate::harness::{Cluster, LONG};
 
 /// Two of three nodes are lost with their data. The survivor has every acknowledged write, and so does the new three-node cluster.

@@ -12,9 +12,9 @@ use base::random::SplitMix64;
 use kv::Store;
 use serde_json::Value;
 
-use crate::harness::{succeeded, wait_until, Cluster, LONG};
-use crate::live_copies::{is_segment, put_back, read, Files};
-use crate::snapshots::{cluster, BY_HAND};
+use crate::harness::{Cluster, LONG, succeeded, wait_until};
+use crate::live_copies::{Files, is_segment, put_back, read};
+use crate::snapshots::{BY_HAND, cluster};
 
 /// How long nodes that may be unable to elect a leader get for a write.
 const ATTEMPT: Duration = Duration::from_secs(3);

@@ -2,9 +2,9 @@
 
 use std::process::Stdio;
 
-use testkit::{amount, wait_for, Ports};
+use testkit::{Ports, amount, wait_for};
 
-use crate::harness::{wait_until, Cluster, Setup, LONG};
+use crate::harness::{Cluster, LONG, Setup, wait_until};
 
 /// Repeatedly restarts nodes under load: one node, one node twice in a row, all nodes, and all nodes at new addresses.
 #[test]

@@ -4,10 +4,10 @@ use std::fs;
 
 use testkit::wait_for;
 
-use crate::harness::{text, Cluster, LONG};
-use crate::live_copies::{findings, read, Files};
+use crate::harness::{Cluster, LONG, text};
+use crate::live_copies::{Files, findings, read};
 use crate::recover_copies::revert_volume;
-use crate::snapshots::{cluster, is_cut_off, BY_HAND};
+use crate::snapshots::{BY_HAND, cluster, is_cut_off};
 
 const INTACT: usize = 2;
 const FORK: &str = "node 2 has writes that a leader lacks";

@@ -5,9 +5,9 @@ use std::path::Path;
 use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
-use testkit::{wait_for, Ports};
+use testkit::{Ports, wait_for};
 
-use crate::harness::{succeeded, wait_until, Killed};
+use crate::harness::{Killed, succeeded, wait_until};
 
 const ALL: [&str; 4] = ["RAFTKV_HEARTBEAT", "RAFTKV_INSECURE", "RAFTKV_LOG", "RAFTKV_CREDITS"];
 
@@ -146,7 +146,7 @@ fn a_node_on_localhost_is_there_at_each_of_its_addresses() {
 
 /// Whether a node with these flags dumps its core when it aborts.
 fn dumps_core(flags: &[&str]) -> bool {
-    use rustix::process::{getrlimit, kill_process, prlimit, Pid, Resource, Rlimit, Signal};
+    use rustix::process::{Pid, Resource, Rlimit, Signal, getrlimit, kill_process, prlimit};
     use std::os::unix::process::ExitStatusExt as _;
 
     let cluster = crate::harness::Cluster::prepare("core-dumps", 1, crate::harness::Setup::default());

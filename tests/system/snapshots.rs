@@ -14,7 +14,7 @@ use testkit::wait_for;
 
 use crate::harness::load::{Ledger, Load};
 use crate::harness::raw::{connect, encoded_hello, exchange, parsed, read_frame};
-use crate::harness::{assert_refused, flip, raftkv, succeeded, text, wait_until, Cluster, Killed, Setup, LONG};
+use crate::harness::{Cluster, Killed, LONG, Setup, assert_refused, flip, raftkv, succeeded, text, wait_until};
 
 /// Flags that prevent automatic snapshots.
 pub const BY_HAND: [&str; 2] = ["--snapshot-log-bytes", "1GiB"];

@@ -9,8 +9,8 @@ use protocol::Index;
 use testkit::wait_for;
 
 use crate::harness::load::parse_export;
-use crate::harness::{listens, wait_until, Cluster, LONG};
-use crate::snapshots::{cluster, BY_HAND};
+use crate::harness::{Cluster, LONG, listens, wait_until};
+use crate::snapshots::{BY_HAND, cluster};
 use crate::stalls::{have_strace, pause_thread};
 
 const COPY: &str = "snapshot-safety.copy";

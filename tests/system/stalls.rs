@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use client::{Lease, Settings};
 
-use crate::harness::{said, succeeded, wait_until, Cluster, Killed};
+use crate::harness::{Cluster, Killed, said, succeeded, wait_until};
 
 const LONG: Duration = Duration::from_secs(30);
 

@@ -16,10 +16,10 @@ use std::fs::OpenOptions;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use rustix::thread::{sched_getaffinity, sched_setaffinity, CpuSet};
+use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 use testkit::wait_for;
 
-use crate::harness::{wait_until, Cluster, Relay, Setup, LONG};
+use crate::harness::{Cluster, LONG, Relay, Setup, wait_until};
 
 fn folder() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/system/transcripts")

@@ -6,7 +6,7 @@
 use std::fs;
 use std::process::{Command, Stdio};
 
-use crate::harness::{raftkv, said, wait_until, Cluster, Killed, Setup, LONG};
+use crate::harness::{Cluster, Killed, LONG, Setup, raftkv, said, wait_until};
 
 const PAGE: &str = include_str!("../../docs/tutorial.md");
 

@@ -4,7 +4,7 @@
 use std::process::Command;
 
 use crate::harness::load::Load;
-use crate::harness::{raftkv, releases, wait_until, Cluster, Setup, LONG};
+use crate::harness::{Cluster, LONG, Setup, raftkv, releases, wait_until};
 
 #[test]
 #[ignore = "needs the last release: `.ci/upgrade` runs it"]

@@ -14,7 +14,7 @@ use protocol::{ClusterId, Group, Incarnation, Index, Kind, NodeId, RequestId, Se
 use testkit::wait_for;
 
 use crate::harness::raw::{encoded, greeted, http_get, parsed, read_frame};
-use crate::harness::{succeeded, wait_until, Cluster, Killed, Setup};
+use crate::harness::{Cluster, Killed, Setup, succeeded, wait_until};
 
 const LONG: Duration = Duration::from_secs(30);
 const PASSWORD: &str = "canary-password";

@@ -5,7 +5,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use serde_json::Value;
 use support::bucket::Mode;
 
-use crate::harness::{text, wait_until, Cluster, LONG};
+use crate::harness::{Cluster, LONG, text, wait_until};
 use crate::pair::Pair;
 
 /// A leader logs its clock again after this drift.

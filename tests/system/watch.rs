@@ -1,15 +1,15 @@
 //! Watches against real processes: the events that clients receive while nodes are killed, or when they stop reading (C-45, C-46).
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
 use client::{Client, Event, Settings, Start, Watch, WatchOptions};
 
-use crate::harness::load::{parse_export, Load};
-use crate::harness::{wait_until, Cluster, Killed, LONG};
+use crate::harness::load::{Load, parse_export};
+use crate::harness::{Cluster, Killed, LONG, wait_until};
 
 /// The state that one watcher has built from its events.
 #[derive(Debug, Default)]

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::sources::{is_word, shipped, Line};
+use crate::sources::{Line, is_word, shipped};
 
 /// The layers inside a crate, from the lowest. A module may import only from the layers before its own.
 const LAYERS: &[(&str, &[&[&str]])] = &[
@@ -166,11 +166,7 @@ fn module_of<'a>(name: &'a str, root: &'a str) -> &'a str {
     let mut sources = imports.filter(|import| import.split(|c| !is_word(c)).any(|word| word == name));
     let is_module = REPLICA_LAYERS.concat().contains(&name);
     let source = sources.next().map(|import| first_word(import.trim_start_matches("self::")));
-    if is_module {
-        name
-    } else {
-        source.unwrap_or("mod")
-    }
+    if is_module { name } else { source.unwrap_or("mod") }
 }
 
 #[test]

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use client::Client;
 use front::etcd::messages::{LeaseGrantRequest, TxnRequest};
-use net::grpc::path;
 use net::Caller;
+use net::grpc::path;
 use protocol::command::Operation;
 use protocol::transaction::{self, TransactionBuilder, Ttl};
 

@@ -8,7 +8,7 @@
 //! throughput is in iterations per second.
 
 use divan::counter::ItemsCount;
-use raftkv_instructions::{Case, CASES};
+use raftkv_instructions::{CASES, Case};
 
 fn main() {
     divan::main();

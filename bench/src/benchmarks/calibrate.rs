@@ -11,14 +11,14 @@ use clap::ValueEnum;
 use generator::load::workload::{Kind, Mix};
 use generator::load::{Concurrency, Load, Target};
 use generator::machine::process::exited_children_cpu;
-use serde_json::{json, Value};
+use serde_json::{Value, json};
 
-use crate::args::{parse_duration, Shape};
+use crate::args::{Shape, parse_duration};
 use crate::machine;
-use crate::report::{wrap, Figures, Output, Series, Table};
-use crate::results::{figures_of, Report, DRIVER_CPU, PER_SECOND};
+use crate::report::{Figures, Output, Series, Table, wrap};
+use crate::results::{DRIVER_CPU, PER_SECOND, Report, figures_of};
 use crate::rounds::Rounds;
-use crate::stores::{program, scratch, Peer};
+use crate::stores::{Peer, program, scratch};
 
 #[derive(clap::Args, Clone, Debug)]
 pub(crate) struct Args {

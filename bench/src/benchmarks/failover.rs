@@ -9,17 +9,17 @@ use std::time::{Duration, Instant};
 
 use clap::ValueEnum;
 use generator::load::distribution::Distribution;
-use generator::load::pause::{longest_pause, POLL_INTERVAL};
+use generator::load::pause::{POLL_INTERVAL, longest_pause};
 use generator::load::workload::{Fresh, Generator, Kind, Mix};
 use generator::load::{Concurrency, Load};
 use generator::threads;
 use rustix::process::Signal;
-use serde_json::{json, Value};
+use serde_json::{Value, json};
 
 use crate::args::name_of;
-use crate::report::{legend, Figures, Output, Series, Table};
+use crate::report::{Figures, Output, Series, Table, legend};
 use crate::rounds::Rounds;
-use crate::stores::{scratch, Cluster, Peer};
+use crate::stores::{Cluster, Peer, scratch};
 
 #[derive(clap::Args, Clone, Debug)]
 pub(crate) struct Args {

@@ -8,13 +8,13 @@ use std::time::Duration;
 use generator::baseline::Sync;
 use generator::load::workload::{Kind, Mix};
 use generator::load::{Concurrency, Load};
-use generator::machine::{disk, wake, Limit};
-use serde_json::{json, Value};
+use generator::machine::{Limit, disk, wake};
+use serde_json::{Value, json};
 
 use crate::args::name_of;
 use crate::machine;
-use crate::report::{wrap, Figure, Output, Series, Table};
-use crate::results::{Report, P50, P99, PER_SECOND, SERVER_CPU};
+use crate::report::{Figure, Output, Series, Table, wrap};
+use crate::results::{P50, P99, PER_SECOND, Report, SERVER_CPU};
 use crate::stores::{Peer, Store};
 
 #[derive(clap::Args, Clone, Debug)]

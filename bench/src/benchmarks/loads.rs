@@ -10,12 +10,12 @@ use client::{Client, Settings};
 use generator::load::{Load, Target};
 use generator::machine::process::Monitored;
 use generator::{dialect, interrupt};
-use net::{check_endpoints, Endpoints};
+use net::{Endpoints, check_endpoints};
 use protocol::reply::{Effect, Role};
 
 use crate::own_keys::OwnKeys;
-use crate::report::html::{escaped, latency_charts, latency_line, Page};
 use crate::report::Output;
+use crate::report::html::{Page, escaped, latency_charts, latency_line};
 use crate::results::Report;
 use crate::stores::ADMIN_PORT_ABOVE;
 use crate::{Environment, NOT_STARTED};

@@ -7,11 +7,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use generator::load::Load;
-use serde_json::{json, Value};
+use serde_json::{Value, json};
 
 use crate::args::{parse_duration, parse_rate};
-use crate::report::{wrap, Output, Table};
-use crate::results::{figures_of, Report, LATENESS, P99, P999};
+use crate::report::{Output, Table, wrap};
+use crate::results::{LATENESS, P99, P999, Report, figures_of};
 use crate::rounds::Rounds;
 use crate::stores::{Peer, Store};
 

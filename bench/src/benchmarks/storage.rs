@@ -9,7 +9,7 @@ use generator::storage::{Call, Case, METHODS};
 use serde_json::json;
 
 use crate::machine;
-use crate::report::{wrap, Figure, Output, Table};
+use crate::report::{Figure, Output, Table, wrap};
 
 const APPEND_BYTES: [usize; 2] = [512, 4096];
 

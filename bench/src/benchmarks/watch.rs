@@ -6,12 +6,12 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use generator::load::{Concurrency, Load};
-use serde_json::{json, Value};
+use serde_json::{Value, json};
 
 use crate::args::{parse_duration, parse_rate};
-use crate::report::{legend, Figure, Figures, Output, Series, Table};
+use crate::report::{Figure, Figures, Output, Series, Table, legend};
 use crate::rounds::Rounds;
-use crate::stores::{scratch, Cluster, Peer};
+use crate::stores::{Cluster, Peer, scratch};
 
 #[derive(clap::Args, Clone, Debug)]
 pub(crate) struct Args {

@@ -11,8 +11,8 @@ use std::process::{Command, ExitCode, Output, Stdio};
 use client::{Client, NodeReport, Settings};
 use generator::machine::process::Monitored;
 use net::resolve;
-use protocol::reply::{Effect, Role};
 use protocol::NodeId;
+use protocol::reply::{Effect, Role};
 use serde_json::json;
 
 use crate::Environment;

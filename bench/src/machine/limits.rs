@@ -6,8 +6,8 @@ use std::path::Path;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use generator::machine::{disk, wake, Limit};
-use serde_json::{json, Value};
+use generator::machine::{Limit, disk, wake};
+use serde_json::{Value, json};
 
 /// The duration of each of the three measurements. Including the preparation of the file, they take about a second in
 /// total.

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use serde_json::{json, Value};
+use serde_json::{Value, json};
 
 /// The median, minimum and maximum of a repeated measurement, and how to show them.
 #[derive(Clone, Copy, Debug)]

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use generator::baseline::{serve, Sync};
+use generator::baseline::{Sync, serve};
 
 use super::ports::free_addresses;
 use super::{Nodes, Store};

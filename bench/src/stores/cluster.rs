@@ -11,16 +11,16 @@ use std::time::{Duration, Instant};
 use client::{Cause, Client, ScanOptions, Settings};
 use front::etcd::messages::MoveLeaderRequest;
 use generator::load::watchers::{Port, Watchers};
-use generator::load::{probe, Target};
+use generator::load::{Target, probe};
 use generator::machine::process::Monitored;
 use generator::{interrupt, threads};
 use net::grpc::path;
-use net::{resolve, Caller, Endpoints};
+use net::{Caller, Endpoints, resolve};
 use protocol::reply::{Role, Status};
-use rustix::process::{kill_process, waitid, Pid, Signal, WaitId, WaitIdOptions};
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 
 use super::ports::{ADMIN_PORT_ABOVE, ETCD_PORT_ABOVE};
-use super::{program, redis, Peer};
+use super::{Peer, program, redis};
 
 /// A local cluster. Dropping it kills the processes and keeps the files.
 pub(crate) struct Cluster {

@@ -36,11 +36,11 @@ pub(super) fn nodes(store: &Store, dir: &Path, certificates: Option<&Certificate
 mod tests {
     use std::time::Duration;
 
-    use generator::load::workload::{put_key, Kind, Mix};
     use generator::load::Load;
+    use generator::load::workload::{Kind, Mix, put_key};
 
     use super::*;
-    use crate::stores::{program, Peer};
+    use crate::stores::{Peer, program};
 
     /// Checks this crate's etcd client against etcd's own client.
     #[test]

@@ -6,7 +6,7 @@ use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-use rustix::process::{set_parent_process_death_signal, Signal};
+use rustix::process::{Signal, set_parent_process_death_signal};
 
 /// The Debian package of each program.
 const PACKAGES: [(&str, &str); 4] = [

@@ -7,8 +7,8 @@ use std::process::Command;
 
 use client::{Access, Tls};
 
-use super::ports::{free_addresses, ETCD_PORT_ABOVE};
-use super::{program, Nodes, Peer, Store};
+use super::ports::{ETCD_PORT_ABOVE, free_addresses};
+use super::{Nodes, Peer, Store, program};
 
 pub(super) fn nodes(store: &Store, dir: &Path, certificates: Option<&Certificates>) -> io::Result<Nodes> {
     let mut clients = free_addresses(store.nodes)?;

@@ -7,7 +7,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use super::ports::free_addresses;
-use super::{program, Nodes, Store};
+use super::{Nodes, Store, program};
 
 pub(super) fn nodes(store: &Store, dir: &Path) -> io::Result<Nodes> {
     let addresses = free_addresses(1)?;

@@ -15,7 +15,7 @@ use byteorder::ByteOrder;
 use bytes::BufMut;
 
 use crate::command::{
-    Batch, Command, Leases, Operation, Operations, BATCH_OPERATIONS_MAX, COMPARE_AND_SET, INCREMENT, LEASES_KEPT_MAX,
+    BATCH_OPERATIONS_MAX, Batch, COMPARE_AND_SET, Command, INCREMENT, LEASES_KEPT_MAX, Leases, Operation, Operations,
     PUT,
 };
 use crate::error::DecodeError;
@@ -25,7 +25,7 @@ use crate::program::{Op, Program, Property};
 use crate::roles::AuthChange;
 use crate::transaction::Transaction;
 use crate::users::UserChange;
-use crate::wire::{next_checked, put_count, Fields};
+use crate::wire::{Fields, next_checked, put_count};
 
 /// The size of the header that starts every command.
 const COMMAND_HEADER_BYTES: usize = 12;

@@ -2,7 +2,7 @@
 
 use bytes::BufMut;
 
-use super::format::{member, member_len, members, members_len, put_member, MEMBER_BYTES_MIN};
+use super::format::{MEMBER_BYTES_MIN, member, member_len, members, members_len, put_member};
 use super::pair::{pairing, pairing_len, put_pairing};
 use super::roster::{put_roster, roster, roster_len};
 use crate::configuration::{Configuration, Learner, RemovedDisk};
@@ -10,7 +10,7 @@ use crate::error::DecodeError;
 use crate::ids::{Incarnation, NodeId};
 use crate::pair::Pairing;
 use crate::roster::Roster;
-use crate::wire::{put_list, Fields};
+use crate::wire::{Fields, put_list};
 
 /// The size of a learner's fields in addition to its `Member`.
 const LEARNER_BYTES: usize = 4;

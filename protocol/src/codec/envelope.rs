@@ -7,14 +7,14 @@ use crate::entry::{Chain, Entry, EntryHeader, EntryId};
 use crate::error::{ChainError, DecodeError};
 use crate::format::ClusterIdentity;
 use crate::forward::{ForwardResult, Write};
-use crate::frame::{self, Frame, Out, HEADER_BYTES};
+use crate::frame::{self, Frame, HEADER_BYTES, Out};
 use crate::ids::{ClusterId, Incarnation, Index, NodeId, Round, Term};
 use crate::kind::{Group, Kind};
 use crate::message::{
-    AppendEntries, AppendReply, Attachment, Capacity, DigestCheck, Envelope, Message, RejectHint, SnapshotOffer,
-    APPEND_ENTRIES_HEAD_BYTES, DIGEST_BITS, ENVELOPE_HEADER_BYTES,
+    APPEND_ENTRIES_HEAD_BYTES, AppendEntries, AppendReply, Attachment, Capacity, DIGEST_BITS, DigestCheck,
+    ENVELOPE_HEADER_BYTES, Envelope, Message, RejectHint, SnapshotOffer,
 };
-use crate::wire::{put_count, put_flag, Fields};
+use crate::wire::{Fields, put_count, put_flag};
 use crate::{VERSION_MAX, VERSION_MIN};
 
 const HEARTBEAT: u8 = 1;

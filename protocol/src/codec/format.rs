@@ -5,11 +5,11 @@ use bytes::BufMut;
 
 use crate::error::DecodeError;
 use crate::format::{ClusterIdentity, Hello, HelloReply, Life, Member, Purpose, Refusal};
-use crate::frame::{self, Frame, Out, HEADER_BYTES};
+use crate::frame::{self, Frame, HEADER_BYTES, Out};
 use crate::ids::{ClusterId, Incarnation, Index, NodeId, Term};
 use crate::kind::{Group, Kind};
 use crate::reply::Reason;
-use crate::wire::{bytes_len, put_bytes, put_list, Fields};
+use crate::wire::{Fields, bytes_len, put_bytes, put_list};
 
 /// The first bytes of every HELLO, HELLO_REPLY and REFUSAL payload. The CRLF detects transports that convert line endings.
 const MAGIC: &[u8; 8] = b"RAFTKV\r\n";
@@ -46,11 +46,7 @@ impl Hello {
         let kind_fits = bytes.get(12).is_none_or(|&kind| Group::of(kind) == Some(Group::Hello));
         let magic = bytes.get(HEADER_BYTES..).unwrap_or(&[]);
         let magic_fits = magic.iter().zip(MAGIC).all(|(received, expected)| received == expected);
-        if length_fits && kind_fits && magic_fits {
-            Ok(())
-        } else {
-            Err(DecodeError::NotRaftkv)
-        }
+        if length_fits && kind_fits && magic_fits { Ok(()) } else { Err(DecodeError::NotRaftkv) }
     }
 
     /// Returns the size of the whole frame in bytes.
@@ -207,11 +203,7 @@ impl ClusterIdentity {
 }
 
 fn magic(fields: &mut Fields<'_>) -> Result<(), DecodeError> {
-    if fields.take(MAGIC.len(), "magic")? == MAGIC {
-        Ok(())
-    } else {
-        Err(DecodeError::NotRaftkv)
-    }
+    if fields.take(MAGIC.len(), "magic")? == MAGIC { Ok(()) } else { Err(DecodeError::NotRaftkv) }
 }
 
 pub(super) fn members_len(members: &[Member]) -> usize {

@@ -7,7 +7,7 @@ use crate::forward::{ForwardResult, Write};
 use crate::ids::{Sequence, SessionId, UserId};
 use crate::reply::Reason;
 use crate::transaction::{Results, StepResult};
-use crate::wire::{bytes_len, put_bytes, Fields};
+use crate::wire::{Fields, bytes_len, put_bytes};
 
 impl Write {
     pub(super) fn encoded_len(&self) -> usize {

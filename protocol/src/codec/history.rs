@@ -6,7 +6,7 @@ use crate::error::DecodeError;
 use crate::history::{HistoryAction, HistoryStatus, Versions};
 use crate::ids::Index;
 use crate::watch::{Change, Happened};
-use crate::wire::{put_flag, put_list, Fields};
+use crate::wire::{Fields, put_flag, put_list};
 
 pub(super) const ACTION_BYTES: usize = 12;
 pub(super) const STATUS_BYTES: usize = 56;

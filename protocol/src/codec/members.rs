@@ -2,11 +2,11 @@
 
 use bytes::BufMut;
 
-use super::format::{member, member_len, put_member, MEMBER_BYTES_MIN};
+use super::format::{MEMBER_BYTES_MIN, member, member_len, put_member};
 use crate::error::DecodeError;
 use crate::ids::{Incarnation, Index, NodeId};
 use crate::members::{MemberAction, MemberChange, MemberState, Members, Vote, WaitingNode};
-use crate::wire::{bytes_len, put_bytes, put_list, Fields};
+use crate::wire::{Fields, bytes_len, put_bytes, put_list};
 
 /// Bytes of a change with two empty addresses.
 const CHANGE_BYTES_MIN: usize = 16 + 8;

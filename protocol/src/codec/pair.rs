@@ -8,7 +8,7 @@ use crate::frame::{self, Frame, Out};
 use crate::ids::NodeId;
 use crate::kind::Kind;
 use crate::pair::{PairReport, Pairing, Witness};
-use crate::wire::{bytes_len, put_bytes, Fields};
+use crate::wire::{Fields, bytes_len, put_bytes};
 
 /// The size of a pairing without its witness.
 const PAIRING_BYTES: usize = 16;
@@ -98,7 +98,7 @@ mod tests {
     use crate::configuration::{Configuration, Learner};
     use crate::format::Member;
     use crate::pair::WITNESS_LEVEL;
-    use crate::{split, EntryId, Incarnation, Index, Term};
+    use crate::{EntryId, Incarnation, Index, Term, split};
 
     fn armed() -> Configuration {
         let member = |id| Member { id: NodeId(id), incarnation: Incarnation(7), ..Member::default() };

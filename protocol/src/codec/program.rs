@@ -12,8 +12,8 @@
 use byteorder::{ByteOrder, LittleEndian};
 
 use crate::error::DecodeError;
-use crate::program::{Instruction, Instructions, Op, Program, Property, Test, When, INSTRUCTIONS_MAX};
-use crate::wire::{next_checked, Fields};
+use crate::program::{INSTRUCTIONS_MAX, Instruction, Instructions, Op, Program, Property, Test, When};
+use crate::wire::{Fields, next_checked};
 
 const HEAD_BYTES: usize = 16;
 const REPORTS: u8 = 4;

@@ -5,7 +5,7 @@ use bytes::BufMut;
 use crate::error::DecodeError;
 use crate::ids::NodeId;
 use crate::receipt::{MemberTimes, Receipt, Stage};
-use crate::wire::{put_flag, put_list, Fields};
+use crate::wire::{Fields, put_flag, put_list};
 
 const STAGE_BYTES: usize = 8;
 const MEMBER_BYTES: usize = 20;

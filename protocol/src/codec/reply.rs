@@ -6,7 +6,7 @@ use super::outcome::{NUMBER_BYTES, REFUSED_BYTES, SESSION_BYTES};
 use super::request::VIEW_BYTES;
 use crate::entry::EntryId;
 use crate::error::DecodeError;
-use crate::frame::{self, Frame, Out, HEADER_BYTES};
+use crate::frame::{self, Frame, HEADER_BYTES, Out};
 use crate::history::{HistoryStatus, Versions};
 use crate::ids::{Index, NodeId, RequestId, SessionId, Term};
 use crate::kind::Kind;
@@ -20,7 +20,7 @@ use crate::roles;
 use crate::timeline::{DifferencePage, RevisionAt, RevisionPage};
 use crate::transaction::{Expiry, TransactionResult};
 use crate::users::UserList;
-use crate::wire::{bytes_len, put_bytes, put_list, Fields};
+use crate::wire::{Fields, bytes_len, put_bytes, put_list};
 
 /// Bytes of the reply header.
 const REPLY_HEADER_BYTES: usize = 24;

@@ -6,18 +6,18 @@ use bytes::BufMut;
 use crate::command::Command;
 use crate::entry::Entry;
 use crate::error::DecodeError;
-use crate::frame::{self, Frame, Out, HEADER_BYTES};
+use crate::frame::{self, Frame, HEADER_BYTES, Out};
 use crate::ids::{Index, NodeId, RequestId, Sequence, SessionId};
 use crate::kind::{Group, Kind};
 use crate::members::MemberChange;
 use crate::password::Password;
 use crate::request::{
-    Incoming, LogLevel, ReadMode, Request, RequestHeader, Scan, ViewId, REQUEST_HEADER_BYTES, WRITE_HEAD_BYTES,
+    Incoming, LogLevel, REQUEST_HEADER_BYTES, ReadMode, Request, RequestHeader, Scan, ViewId, WRITE_HEAD_BYTES,
 };
 use crate::timeline::Span;
 use crate::transaction::Transaction;
 use crate::watch::Watch;
-use crate::wire::{bytes_len, put_bytes, Fields};
+use crate::wire::{Fields, bytes_len, put_bytes};
 
 /// Bytes of a view id.
 pub(crate) const VIEW_BYTES: usize = 24;

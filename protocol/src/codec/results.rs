@@ -17,9 +17,9 @@ use crate::error::DecodeError;
 use crate::ids::Index;
 use crate::reply::{Item, Versioned};
 use crate::transaction::{
-    Expiry, RangeItems, RangeItemsBuilder, Results, StepResult, TransactionResult, RESULTS_BYTES_MAX,
+    Expiry, RESULTS_BYTES_MAX, RangeItems, RangeItemsBuilder, Results, StepResult, TransactionResult,
 };
-use crate::wire::{bytes_len, next_checked, put_bytes, Fields};
+use crate::wire::{Fields, bytes_len, next_checked, put_bytes};
 
 impl<'a> StepResult<'a> {
     /// Appends the result in the format used in replies.

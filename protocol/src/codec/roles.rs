@@ -5,9 +5,9 @@ use bytes::BufMut;
 use super::users::name;
 use crate::error::DecodeError;
 use crate::ids::UserId;
-use crate::roles::{AuthChange, KeyRange, Permission, Role, BOUND_BYTES_MAX};
+use crate::roles::{AuthChange, BOUND_BYTES_MAX, KeyRange, Permission, Role};
 use crate::users::Rights;
-use crate::wire::{bytes_len, put_bytes, put_list, Fields};
+use crate::wire::{Fields, bytes_len, put_bytes, put_list};
 
 const ADD_ROLE: u8 = 1;
 const REMOVE_ROLE: u8 = 2;

@@ -8,7 +8,7 @@ use crate::ids::{ClusterId, Index, NodeId};
 use crate::kind::Kind;
 use crate::member_calls::{CallError, Done, MemberBody, MemberCall, MemberMessage};
 use crate::roster::{Description, Listing, Roster};
-use crate::wire::{bytes_len, put_bytes, put_list, Fields, LENGTH_BYTES};
+use crate::wire::{Fields, LENGTH_BYTES, bytes_len, put_bytes, put_list};
 
 /// The size of a listing's fields in addition to its description.
 const LISTING_BYTES: usize = 8;

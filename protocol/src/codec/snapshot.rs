@@ -5,11 +5,11 @@ use bytes::BufMut;
 use super::envelope::{entry_id, put_entry_id};
 use crate::entry::Chain;
 use crate::error::DecodeError;
-use crate::frame::{self, Frame, Out, HEADER_BYTES};
+use crate::frame::{self, Frame, HEADER_BYTES, Out};
 use crate::ids::Index;
 use crate::kind::Kind;
-use crate::snapshot::{Chunk, Fetch, Gone, GoneReason, Transfer, CHUNK_HEAD_BYTES};
-use crate::wire::{bytes_len, put_bytes, Fields};
+use crate::snapshot::{CHUNK_HEAD_BYTES, Chunk, Fetch, Gone, GoneReason, Transfer};
+use crate::wire::{Fields, bytes_len, put_bytes};
 
 /// Bytes of a FETCH's payload.
 const FETCH_BYTES: usize = 40;

@@ -5,7 +5,7 @@ use bytes::BufMut;
 use crate::error::DecodeError;
 use crate::ids::{ClusterId, Index, NodeId, Term};
 use crate::reply::{Build, MemberStatus, NodeStatus, Role};
-use crate::wire::{bytes_len, put_bytes, put_list, Fields};
+use crate::wire::{Fields, bytes_len, put_bytes, put_list};
 
 /// Bytes before the name: id, role, leader known, reserved, leader, five indexes and times, cluster, keys.
 const STATUS_FIXED_BYTES: usize = 4 + 1 + 1 + 2 + 4 + 7 * 8;
@@ -113,11 +113,7 @@ impl Build {
 
     fn encoded_len(&self) -> usize {
         let formats = self.formats.iter().map(|(name, _)| FORMAT_BYTES_MIN + name.len()).sum::<usize>();
-        if self.is_known() {
-            bytes_len(&self.version) + bytes_len(&self.commit) + 4 + formats
-        } else {
-            0
-        }
+        if self.is_known() { bytes_len(&self.version) + bytes_len(&self.commit) + 4 + formats } else { 0 }
     }
 
     fn encode(&self, out: &mut impl BufMut) {

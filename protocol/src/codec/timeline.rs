@@ -7,7 +7,7 @@ use crate::error::DecodeError;
 use crate::ids::Index;
 use crate::reply::{KeyExpiry, Versioned};
 use crate::timeline::{Difference, DifferencePage, KeyState, RevisionAt, RevisionPage, RevisionSummary, Span, Stamp};
-use crate::wire::{bytes_len, put_bytes, put_flag, put_list, Fields};
+use crate::wire::{Fields, bytes_len, put_bytes, put_flag, put_list};
 
 pub(super) const REVISION_AT_BYTES: usize = 32;
 /// Bytes of a stamp without an author.

@@ -32,10 +32,10 @@ use crate::command::Operation;
 use crate::error::DecodeError;
 use crate::ids::{Index, LogTime, SessionId};
 use crate::transaction::{
-    Action, CompareTarget, Comparison, Condition, Conditions, Counts, Expiry, RangeRead, RangeTarget, Step, Steps,
-    Totals, Transaction, Ttl, NESTING_MAX,
+    Action, CompareTarget, Comparison, Condition, Conditions, Counts, Expiry, NESTING_MAX, RangeRead, RangeTarget,
+    Step, Steps, Totals, Transaction, Ttl,
 };
-use crate::wire::{next_checked, put_bytes, put_count, Fields};
+use crate::wire::{Fields, next_checked, put_bytes, put_count};
 
 /// Bytes of a transaction before its conditions.
 const HEAD_BYTES: usize = 8;

@@ -4,11 +4,11 @@ use bytes::BufMut;
 
 use crate::error::DecodeError;
 use crate::ids::{Index, UserId};
-use crate::password::{PasswordHash, PASSWORD_HASH_BYTES};
+use crate::password::{PASSWORD_HASH_BYTES, PasswordHash};
 use crate::users::{
-    is_name, Account, Grant, Rights, User, UserAction, UserChange, UserList, UserTable, DEFAULT_NAME, PREFIX_BYTES_MAX,
+    Account, DEFAULT_NAME, Grant, PREFIX_BYTES_MAX, Rights, User, UserAction, UserChange, UserList, UserTable, is_name,
 };
-use crate::wire::{bytes_len, put_bytes, put_list, Fields};
+use crate::wire::{Fields, bytes_len, put_bytes, put_list};
 
 const ADD: u8 = 1;
 const REMOVE: u8 = 2;

@@ -12,13 +12,13 @@
 use bytes::BufMut;
 
 use crate::error::DecodeError;
-use crate::frame::{self, Frame, Out, HEADER_BYTES};
+use crate::frame::{self, Frame, HEADER_BYTES, Out};
 use crate::ids::{ClusterId, Index, RequestId};
 use crate::kind::Kind;
 use crate::reply::Versioned;
 use crate::request::Request;
 use crate::watch::{Change, Events, Happened, Part, Start, Watch};
-use crate::wire::{bytes_len, put_bytes, put_count, Fields};
+use crate::wire::{Fields, bytes_len, put_bytes, put_count};
 
 /// Bytes of a watch before its keys.
 const WATCH_FIXED_BYTES: usize = 20;

@@ -6,7 +6,7 @@ use std::cell::Cell;
 use raftkv_protocol::kind::Kind;
 
 use crate::common::writer::raw_frame;
-use crate::common::{samples, Sample};
+use crate::common::{Sample, samples};
 
 /// Wraps the system allocator and counts the bytes that each thread allocates.
 struct Counting;

@@ -12,7 +12,7 @@ use raftkv_protocol::request::Request;
 use raftkv_protocol::{DecodeError, EntryHeader, FrameError};
 
 use crate::common::writer::raw_frame;
-use crate::common::{encoded_command, round_trip, samples, Refused, Sample, MAX};
+use crate::common::{MAX, Refused, Sample, encoded_command, round_trip, samples};
 
 /// Runs `check` on `cases` samples of each kind.
 fn for_every_kind(cases: u32, check: impl Fn(Kind, Sample<'static>)) {
@@ -327,7 +327,7 @@ fn lengths_are_checked_before_anything_else() {
 #[test]
 fn only_the_verified_beginning_of_a_frame_passes_for_an_append_entries_c12() {
     use raftkv_protocol::forward::Write;
-    use raftkv_protocol::message::{AppendEntries, Envelope, Message, APPEND_ENTRIES_HEAD_BYTES};
+    use raftkv_protocol::message::{APPEND_ENTRIES_HEAD_BYTES, AppendEntries, Envelope, Message};
     use raftkv_protocol::{ClusterId, Incarnation, Kind, NodeId, Term};
 
     let beginning = |message| {

@@ -1,7 +1,7 @@
 //! Tests of HELLO recognition, version negotiation and the decoding of unknown numbers.
 
 use raftkv_protocol::error::{DecodeError, FrameError, VersionError};
-use raftkv_protocol::format::{negotiate, Hello, HelloReply, Refusal};
+use raftkv_protocol::format::{Hello, HelloReply, Refusal, negotiate};
 use raftkv_protocol::frame::split;
 use raftkv_protocol::kind::{Group, Kind};
 use raftkv_protocol::reply::{Effect, Reason, Status};

@@ -2,21 +2,21 @@
 //!
 //! `vectors/history.txt` was computed from the documented layouts without this crate's encoder, so `RAFTKV_WRITE_VECTORS` does not rewrite it.
 
-use raftkv_protocol::command::{level_of, Command, Operation};
-use raftkv_protocol::history::{HistoryAction, HistoryStatus, Versions, EVERYTHING, HISTORY_LEVEL};
+use raftkv_protocol::command::{Command, Operation, level_of};
+use raftkv_protocol::history::{EVERYTHING, HISTORY_LEVEL, HistoryAction, HistoryStatus, Versions};
 use raftkv_protocol::kind::Kind;
 use raftkv_protocol::reply::{Item, Reason, ReplyBody, Status};
 use raftkv_protocol::request::{Request, RequestHeader, Scan};
 use raftkv_protocol::transaction::{
-    Action, CompareTarget, Comparison, Condition, Expiry, RangeItemsBuilder, RangeRead, Step, StepResult,
-    TransactionResult, Ttl, NESTING_MAX, STEPS_MAX,
+    Action, CompareTarget, Comparison, Condition, Expiry, NESTING_MAX, RangeItemsBuilder, RangeRead, STEPS_MAX, Step,
+    StepResult, TransactionResult, Ttl,
 };
 use raftkv_protocol::watch::{Change, Happened, Part, Start, Watch};
 use raftkv_protocol::{ClusterId, DecodeError, Index, RequestId, SessionId};
 
 use crate::common::{
-    applied, built, encoded_command, events_of, failed, found, leak, results, round_trip, second_version, Refused,
-    Sample,
+    Refused, Sample, applied, built, encoded_command, events_of, failed, found, leak, results, round_trip,
+    second_version,
 };
 use crate::refusals;
 use crate::vectors::{hex, read};

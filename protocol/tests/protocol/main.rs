@@ -13,9 +13,5 @@ mod vectors;
 
 /// The amount of work for a test: `small` by default, `full` with `RAFTKV_AMOUNT=full`.
 fn amount<T>(small: T, full: T) -> T {
-    if std::env::var_os("RAFTKV_AMOUNT").is_some_and(|amount| amount == "full") {
-        full
-    } else {
-        small
-    }
+    if std::env::var_os("RAFTKV_AMOUNT").is_some_and(|amount| amount == "full") { full } else { small }
 }

@@ -1,7 +1,7 @@
 //! Frames with valid checksums but invalid contents. Each must be refused with the specific error.
 
 use bytes::Bytes;
-use raftkv_protocol::command::{BatchBuilder, Command, Operation, BATCH_OPERATIONS_MAX};
+use raftkv_protocol::command::{BATCH_OPERATIONS_MAX, BatchBuilder, Command, Operation};
 use raftkv_protocol::error::{DecodeError, FrameError};
 use raftkv_protocol::format::Hello;
 use raftkv_protocol::frame::{client_frame_bytes_max, split};
@@ -14,7 +14,7 @@ use raftkv_protocol::snapshot::{Chunk, Transfer};
 use raftkv_protocol::*;
 
 use crate::common::writer::{chained, crc32c_slow, raw_frame};
-use crate::common::{encoded_command, failed, found, Refused, Sample, MAX};
+use crate::common::{MAX, Refused, Sample, encoded_command, failed, found};
 
 fn append() -> AppendEntries {
     let previous = EntryId { term: Term(3), index: Index(10) };

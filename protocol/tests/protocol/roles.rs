@@ -1,10 +1,10 @@
 //! The formats of roles and of bcrypt passwords. The expected bytes follow the documented layouts.
 
-use raftkv_protocol::command::{level_of, Command};
-use raftkv_protocol::password::PasswordHash;
-use raftkv_protocol::roles::{AuthChange, KeyRange, Permission, Role, BOUND_BYTES_MAX, ROLES_LEVEL};
-use raftkv_protocol::users::{Rights, UserAction, UserChange, USERS_LEVEL};
 use raftkv_protocol::UserId;
+use raftkv_protocol::command::{Command, level_of};
+use raftkv_protocol::password::PasswordHash;
+use raftkv_protocol::roles::{AuthChange, BOUND_BYTES_MAX, KeyRange, Permission, ROLES_LEVEL, Role};
+use raftkv_protocol::users::{Rights, USERS_LEVEL, UserAction, UserChange};
 
 use crate::common::encoded_command;
 

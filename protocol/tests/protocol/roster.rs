@@ -3,8 +3,8 @@
 use raftkv_protocol::configuration::Configuration;
 use raftkv_protocol::format::Member;
 use raftkv_protocol::member_calls::{CallError, Done, MemberBody, MemberCall, MemberMessage};
-use raftkv_protocol::roster::{address, peer_address, Description, Listing, Roster};
-use raftkv_protocol::{split, ClusterId, Incarnation, Index, NodeId};
+use raftkv_protocol::roster::{Description, Listing, Roster, address, peer_address};
+use raftkv_protocol::{ClusterId, Incarnation, Index, NodeId, split};
 
 fn urls(urls: &[&str]) -> Vec<String> {
     urls.iter().map(|url| (*url).to_owned()).collect()

@@ -8,7 +8,7 @@ use raftkv_protocol::timeline::{
 use raftkv_protocol::transaction::Expiry;
 use raftkv_protocol::{Index, RequestId};
 
-use crate::common::{found, round_trip, Sample};
+use crate::common::{Sample, found, round_trip};
 
 fn numbers(numbers: &[u64]) -> Vec<u8> {
     numbers.iter().flat_map(|number| number.to_le_bytes()).collect()

@@ -7,6 +7,7 @@ mod samples;
 use std::fmt::Write as _;
 use std::path::PathBuf;
 
+use raftkv_protocol::UserId;
 use raftkv_protocol::command::{Command, Leases, Operation};
 use raftkv_protocol::format::{ClusterIdentity, Hello, HelloReply, Life, Member, Purpose, Refusal};
 use raftkv_protocol::forward::{ForwardResult, Write};
@@ -25,14 +26,13 @@ use raftkv_protocol::snapshot::{Chunk, Fetch, Gone, GoneReason, Transfer};
 use raftkv_protocol::transaction::{Condition, Expiry, Step, StepResult, TransactionResult, Ttl};
 use raftkv_protocol::users::{Grant, Rights, User, UserAction, UserChange, UserList};
 use raftkv_protocol::watch::{Change, Happened, Part, Start, Watch};
-use raftkv_protocol::UserId;
 use raftkv_protocol::*;
 
 use self::samples::*;
 use crate::common::writer::chained;
 use crate::common::{
-    applied, batch, built, encoded_command, events_of, failed, found, reply_of, results, round_trip, second_version,
-    Sample,
+    Sample, applied, batch, built, encoded_command, events_of, failed, found, reply_of, results, round_trip,
+    second_version,
 };
 
 /// A test vector: its name, description and bytes.
@@ -169,8 +169,7 @@ fn the_ability_to_lead_is_encoded_as_committed_c313() {
         bytes
     });
     let [bytes, ..] = encoded;
-    let note =
-        "A sound node of priority 90 answers a probe. It is not connected to the first and the 16th voter, and the \
+    let note = "A sound node of priority 90 answers a probe. It is not connected to the first and the 16th voter, and the \
                 third asks it for votes.";
     check("suitability.txt", "A member's ability to lead.", &[Vector { name: "suitability", note, bytes }]);
 }
@@ -219,7 +218,7 @@ fn the_roster_and_its_calls_are_encoded_as_committed() {
 #[test]
 fn the_pairing_and_the_report_of_a_pair_are_encoded_as_committed() {
     use raftkv_protocol::configuration::{Configuration, Learner};
-    use raftkv_protocol::pair::{PairReport, Witness, WITNESS_LEVEL};
+    use raftkv_protocol::pair::{PairReport, WITNESS_LEVEL, Witness};
     let member = |id| Member { id: NodeId(id), incarnation: Incarnation(7), ..Member::default() };
     let voters = vec![member(0), member(1)];
     let mut armed = Configuration { level: WITNESS_LEVEL, voters, ..Configuration::default() };
@@ -231,8 +230,7 @@ fn the_pairing_and_the_report_of_a_pair_are_encoded_as_committed() {
     alone.learners.push(Learner { member, is_to_vote: true });
     alone.pairing.is_armed = false;
     alone.pairing.demoted = Some(NodeId(1));
-    let of_armed =
-        "The body of a configuration entry. Nodes 0 and 1, each with disk 7, are armed in epoch 1. The witness \
+    let of_armed = "The body of a configuration entry. Nodes 0 and 1, each with disk 7, are armed in epoch 1. The witness \
                     has the id 0xab, and is example/pair at https://s3 in the region eu.";
     let compositions = [("armed", of_armed, armed), ("alone", "The same, after node 0 has demoted node 1.", alone)];
     let mut vectors = Vec::new();

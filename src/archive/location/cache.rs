@@ -11,8 +11,8 @@ use std::sync::{Mutex, PoisonError};
 use base::disk::Temporary;
 
 use super::Location;
-use crate::object::Object;
 use crate::Error;
+use crate::object::Object;
 
 /// Further objects are downloaded each time, so that a query of a long history does not fill the disk.
 const BYTES_MAX: u64 = 1 << 30;

@@ -11,8 +11,8 @@ use protocol::Index;
 use s3::Names;
 
 use super::Storage;
-use crate::object::{LineName, Object};
 use crate::Error;
+use crate::object::{LineName, Object};
 
 const PARTIAL: &str = ".partial";
 /// An unfinished file that has not changed for this long is no other archiver's work in progress.

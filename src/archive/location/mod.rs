@@ -14,7 +14,7 @@ use protocol::Index;
 use s3::{InstanceRole, Names};
 
 use crate::object::{LineName, Object};
-use crate::{seal, Error};
+use crate::{Error, seal};
 pub(crate) use cache::Cache;
 
 /// An archiver repeats its work for ever, and has to follow the log and report the failure in between.

@@ -26,7 +26,7 @@ use crate::seal::Recipients;
 use crate::strand::Strand;
 use crate::verify::verify_lines;
 use crate::{Error, Need};
-use world::{Bucket, Committed, History, Process, Shared, World, BEGINNING_MS, NODES};
+use world::{BEGINNING_MS, Bucket, Committed, History, NODES, Process, Shared, World};
 
 const EVERY_MS: u64 = 1_000;
 const KEEP_MS: u64 = 20_000;

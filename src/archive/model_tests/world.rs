@@ -8,20 +8,20 @@ use std::sync::Mutex;
 
 use base::disk::{Disk, Temporary};
 use base::random::SplitMix64;
-use kv::snapshot::Header;
 use kv::Store;
+use kv::snapshot::Header;
 use protocol::command::{Command, Operation};
 use protocol::configuration::Configuration;
 use protocol::format::{ClusterIdentity, Member};
-use protocol::history::{HistoryAction, EVERYTHING};
+use protocol::history::{EVERYTHING, HistoryAction};
 use protocol::log_fetch::{LogFetch, LogPage};
 use protocol::transaction::{Step, TransactionBuilder, Ttl};
 use protocol::{ClusterId, Entry, EntryKind, Incarnation, Index, LogTime, NodeId, Position, Sequence, Term};
 use s3::Names;
 
+use crate::Error;
 use crate::cluster::{Cluster, Node, Standing};
 use crate::location::Storage;
-use crate::Error;
 
 pub(super) const NODES: usize = 3;
 pub(super) const BEGINNING_MS: u64 = 1_700_000_000_000;

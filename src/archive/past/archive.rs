@@ -9,7 +9,7 @@ use protocol::{Index, LogTime};
 use super::{Past, VisitChange};
 use crate::line::Line;
 use crate::strand::Strand;
-use crate::{chunk, Error};
+use crate::{Error, chunk};
 
 impl Past for Line {
     fn extent(&self) -> (Index, Index) {

@@ -12,7 +12,7 @@ use std::path::Path;
 
 use backup_reader::{BackupError, BackupReader, KeyDifference, KeyVersions, VisitKey};
 use client::{Access, ClusterId, Entry, Expiry, KeyExpiry, PastKey, Removal, Settings, Version};
-use kv::{expiry_at, upper_bound, Versioned, ViewPinned};
+use kv::{Versioned, ViewPinned, expiry_at, upper_bound};
 use notation::{Dated, Point};
 use protocol::timeline::{RevisionPage, RevisionSummary, Span, Stamp};
 use protocol::watch::{Change, Happened};
@@ -22,7 +22,7 @@ use crate::cluster::Remote;
 use crate::line::Line;
 use crate::replay::Reader;
 use crate::replayed::open_line;
-use crate::{location, Error, Need, Notes, ReadOptions};
+use crate::{Error, Need, Notes, ReadOptions, location};
 
 pub(crate) trait Past {
     fn extent(&self) -> (Index, Index);

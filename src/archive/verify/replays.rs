@@ -14,10 +14,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use protocol::Index;
 
 use super::Verified;
+use crate::Error;
 use crate::object::{Link, Object};
 use crate::replay::{Reader, State};
 use crate::strand::Strand;
-use crate::Error;
 
 pub(super) struct Replays<'a> {
     reader: &'a Reader,

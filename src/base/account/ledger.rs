@@ -5,10 +5,10 @@
 //! has gone away, or that now waits for something else, blocks nobody.
 
 use std::cell::Cell;
-use std::sync::atomic::Ordering;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
-use super::{Account, Share, Waiter, LIGHT_BYTES, PREPAID_BYTES, SHARES};
+use super::{Account, LIGHT_BYTES, PREPAID_BYTES, SHARES, Share, Waiter};
 use crate::sabotage;
 
 /// A change of this many bytes is reported to the other threads at once, and not only at the end of the iteration.

@@ -10,14 +10,14 @@
 //! the batches, and is the overhead to subtract from the other rows.
 #![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "a benchmark has threads and a clock")]
 
-use std::alloc::{alloc, dealloc, Layout};
+use std::alloc::{Layout, alloc, dealloc};
 use std::ptr::NonNull;
 use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
 
 use raftkv_base::pool::{Cache, Heap};
-use rustix::time::{clock_gettime, ClockId};
+use rustix::time::{ClockId, clock_gettime};
 
 const BLOCKS: usize = 4_000_000;
 const BATCH: usize = 64;

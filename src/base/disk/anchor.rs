@@ -7,7 +7,7 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use rustix::fs::{fstat, open, stat, statat, AtFlags, Mode, OFlags, Stat};
+use rustix::fs::{AtFlags, Mode, OFlags, Stat, fstat, open, stat, statat};
 use rustix::io::Errno;
 
 /// An open directory. Also tracks the files that `is_vital` selects, to detect when another process removes or replaces them.

@@ -9,7 +9,7 @@ use std::os::fd::AsRawFd;
 use std::os::unix::fs::FileExt;
 use std::sync::OnceLock;
 
-use rustix::fs::{fadvise, fcntl_getfl, fcntl_setfl, Advice, OFlags};
+use rustix::fs::{Advice, OFlags, fadvise, fcntl_getfl, fcntl_setfl};
 
 use super::{Dropped, PAGE_BYTES};
 use crate::seccomp;

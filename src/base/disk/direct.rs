@@ -9,7 +9,7 @@ use std::io;
 use std::sync::OnceLock;
 
 use memmap2::{Mmap, MmapMut};
-use rustix::fs::{fcntl_getfl, fcntl_setfl, fstatfs, OFlags};
+use rustix::fs::{OFlags, fcntl_getfl, fcntl_setfl, fstatfs};
 
 /// Maximum number of zero bytes in one write.
 const ZEROES_BYTES: usize = 1 << 20;
@@ -48,7 +48,7 @@ fn set(file: &File, is_direct: bool) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use crate::disk::{Disk, Pages, PAGE_BYTES};
+    use crate::disk::{Disk, PAGE_BYTES, Pages};
 
     /// The test writes at an unaligned offset, to provoke the error that a disk with sectors larger than a page would return.
     #[test]

@@ -1,6 +1,6 @@
 //! The memory that backs a mapped file on the virtual disk. Writes go through one pointer, and reads through slices.
 
-use std::alloc::{alloc_zeroed, dealloc, handle_alloc_error, Layout};
+use std::alloc::{Layout, alloc_zeroed, dealloc, handle_alloc_error};
 use std::ptr::NonNull;
 
 use super::PAGE_BYTES;

@@ -8,8 +8,8 @@ use std::fmt;
 use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use rustix::fs::AtFlags;
 
@@ -28,7 +28,7 @@ mod virtual_disk;
 
 pub use pages::Pages;
 pub use real::{syncs_completed, thread_bytes_written};
-pub use reserve::{is_full, is_unreadable, DiskReserve};
+pub use reserve::{DiskReserve, is_full, is_unreadable};
 pub use standby::Standbys;
 pub use temporary::Temporary;
 pub use virtual_disk::VirtualDisk;

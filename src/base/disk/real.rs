@@ -7,12 +7,12 @@ use std::os::fd::BorrowedFd;
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::{DirBuilderExt, FileExt as _};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use rustix::fs::{
-    fallocate, flock, fstat, fstatvfs, mkdirat, openat, renameat, renameat_with, statat, statx, unlinkat, AtFlags, Dir,
-    FallocateFlags, FileType, FlockOperation, Mode, OFlags, RenameFlags, StatxFlags, CWD,
+    AtFlags, CWD, Dir, FallocateFlags, FileType, FlockOperation, Mode, OFlags, RenameFlags, StatxFlags, fallocate,
+    flock, fstat, fstatvfs, mkdirat, openat, renameat, renameat_with, statat, statx, unlinkat,
 };
 use rustix::io::Errno;
 

@@ -5,7 +5,7 @@
 //!  |  Fixed: one line per holder  |  Clients: `client-bytes`  |  State: store                        + margin  |
 //! ```
 
-use super::thresholds::{entry_margin, keys_within, usable, MARGIN_BYTES, MARGIN_SHARE};
+use super::thresholds::{MARGIN_BYTES, MARGIN_SHARE, entry_margin, keys_within, usable};
 use super::*;
 
 const MIB: u64 = 1 << 20;

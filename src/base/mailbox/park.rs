@@ -3,7 +3,7 @@
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::Duration;
 
-use super::sync::{fence, AtomicBool, Ordering};
+use super::sync::{AtomicBool, Ordering, fence};
 
 /// Wakes a thread. A wake-up is sticky: if it comes before the sleep, that sleep returns at once.
 pub trait Wake: Send + Sync {

@@ -3,12 +3,12 @@
 #[cfg(loom)]
 pub(super) use loom::cell::UnsafeCell;
 #[cfg(loom)]
-pub(super) use loom::sync::atomic::{fence, AtomicBool, AtomicUsize, Ordering};
+pub(super) use loom::sync::atomic::{AtomicBool, AtomicUsize, Ordering, fence};
 
 #[cfg(not(loom))]
 pub(super) use cell::UnsafeCell;
 #[cfg(not(loom))]
-pub(super) use std::sync::atomic::{fence, AtomicBool, AtomicUsize, Ordering};
+pub(super) use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering, fence};
 
 #[cfg(not(loom))]
 mod cell {

@@ -11,8 +11,8 @@ use std::ptr::NonNull;
 use std::sync::{Condvar, Mutex, MutexGuard};
 use std::time::Duration;
 
-use super::system::{self, SYSTEM_PAGE_BYTES};
 use super::SPAN_BYTES;
+use super::system::{self, SYSTEM_PAGE_BYTES};
 use crate::limits;
 
 /// A heap requests pre-faulted spans only once it has this many spans, so that a small state uses no extra memory.

@@ -4,7 +4,7 @@ use std::alloc::Layout;
 use std::ops::Deref;
 use std::ptr::NonNull;
 
-use super::{out_of_memory, Heap};
+use super::{Heap, out_of_memory};
 
 /// A slice that owns its block. Any thread may drop it.
 pub struct Array<T> {

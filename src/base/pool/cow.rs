@@ -4,11 +4,11 @@ use std::alloc::{self, Layout};
 use std::marker::PhantomData;
 use std::ops::Deref;
 use std::ptr::{self, NonNull};
-use std::sync::atomic::{fence, AtomicU16, AtomicUsize, Ordering};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU16, AtomicUsize, Ordering, fence};
 use std::{fmt, slice};
 
-use super::{charged_bytes, out_of_memory, Heap};
+use super::{Heap, charged_bytes, out_of_memory};
 
 /// A heap for [`CowVec`]s. It has no caches, so any thread may free a block. Clones share its memory.
 ///

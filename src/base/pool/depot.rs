@@ -7,7 +7,7 @@
 
 use std::ptr::{self, NonNull};
 
-use super::class::{class_bytes, CLASSES};
+use super::class::{CLASSES, class_bytes};
 use super::sync::{AtomicPtr, Ordering, Touched};
 
 /// Maximum number of blocks in a magazine. Together with the length, their pointers fill eight cache lines.

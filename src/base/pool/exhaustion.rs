@@ -1,6 +1,6 @@
 //! The end of a process whose allocation fails. By default it aborts. A server exits with a message instead (C-99).
 
-use std::alloc::{handle_alloc_error, GlobalAlloc, Layout, System};
+use std::alloc::{GlobalAlloc, Layout, System, handle_alloc_error};
 use std::ptr::{self, NonNull};
 use std::sync::OnceLock;
 

@@ -1,7 +1,7 @@
 //! A replacement for the heap in benchmark builds (feature `global-memory`). Every block is allocated and freed directly with the global
 //! allocator, on the calling thread.
 
-use std::alloc::{alloc, alloc_zeroed, dealloc, Layout};
+use std::alloc::{Layout, alloc, alloc_zeroed, dealloc};
 use std::ptr::NonNull;
 
 use super::DrainingSpans;

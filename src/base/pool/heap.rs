@@ -11,11 +11,11 @@ use std::ptr::NonNull;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use super::class::{class_bytes, class_for, rounded, CLASSES, CLASS_BYTES_MAX};
+use super::DrainingSpans;
+use super::class::{CLASS_BYTES_MAX, CLASSES, class_bytes, class_for, rounded};
 use super::depot::{Depot, Magazine};
 pub use super::pages::charged_bytes;
-use super::pages::{large_bytes, Pages, MAPPED_FOR_STATES};
-use super::DrainingSpans;
+use super::pages::{MAPPED_FOR_STATES, Pages, large_bytes};
 
 /// An allocator dedicated to one purpose. Clones share its memory.
 #[derive(Clone)]

@@ -8,9 +8,9 @@ use std::thread;
 
 use proptest::prelude::*;
 
-use super::class::{class_bytes, CLASSES, CLASS_BYTES_MAX};
-use super::heap::{block_bytes, charged_bytes, Cache, Heap, Levels};
 use super::SPAN_BYTES;
+use super::class::{CLASS_BYTES_MAX, CLASSES, class_bytes};
+use super::heap::{Cache, Heap, Levels, block_bytes, charged_bytes};
 use crate::random::SplitMix64;
 
 /// A block and the byte that fills it.

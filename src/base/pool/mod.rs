@@ -36,12 +36,12 @@ mod sync;
 mod system;
 
 #[cfg(not(feature = "global-memory"))]
-pub use ahead::{keep_span_ahead, spans_ahead, SpansAhead};
+pub use ahead::{SpansAhead, keep_span_ahead, spans_ahead};
 pub use array::Array;
 pub use buffers::{Buffer, Buffers, Pool};
 pub use cow::{CountedHeap, CowVec};
-pub use exhaustion::{on_out_of_memory, out_of_memory, Allocator};
-pub use heap::{block_bytes, charged_bytes, mapped_for_states, Cache, Heap, Levels};
+pub use exhaustion::{Allocator, on_out_of_memory, out_of_memory};
+pub use heap::{Cache, Heap, Levels, block_bytes, charged_bytes, mapped_for_states};
 
 /// Size and alignment of a span, in bytes: one huge page.
 pub const SPAN_BYTES: usize = 2 * 1024 * 1024;

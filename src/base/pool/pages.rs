@@ -25,14 +25,14 @@ mod drain;
 
 use std::ops::Range;
 use std::ptr::{self, NonNull};
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
+use super::SPAN_BYTES;
 use super::ahead::{ASKING_SPANS_MIN, SUPPLY};
-use super::class::{class_bytes, class_for, CLASSES, CLASS_BYTES_MAX};
+use super::class::{CLASS_BYTES_MAX, CLASSES, class_bytes, class_for};
 use super::depot::Magazine;
 use super::system::{self, SYSTEM_PAGE_BYTES};
-use super::SPAN_BYTES;
 
 const PAGE_BYTES: usize = 8 * 1024;
 /// Pages per span, including the header page.

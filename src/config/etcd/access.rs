@@ -4,9 +4,9 @@ use base::time::Span;
 use front::etcd::{Access, Keepalive, TokenTtl};
 use jiff::SignedDuration;
 
-use super::{go, Translation};
-use crate::value::Names;
+use super::{Translation, go};
 use crate::ConfigError;
+use crate::value::Names;
 
 /// The lifetime of a JWT without the option `ttl`.
 const JWT_TTL_MS: u64 = 300_000;

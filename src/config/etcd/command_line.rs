@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use super::given::{Given, Place};
-use super::{access, member, tls, translate, EtcdArgs, Translation, HTTP_URLS};
+use super::{EtcdArgs, HTTP_URLS, Translation, access, member, tls, translate};
 use crate::ConfigError;
 
 /// The flags whose URLs may differ in their schemes, unless they have the same address.

@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 
 use notation::{existing_or_intended, unquoted};
 
-use super::table::{nearest, Rule, Takes, OBSOLETE, RESTRICT_IF_EMPTY};
+use super::table::{OBSOLETE, RESTRICT_IF_EMPTY, Rule, Takes, nearest};
 use super::yaml::{self, Key};
 use super::{go, member, working_directory};
-use crate::{refuse, ConfigError};
+use crate::{ConfigError, refuse};
 
 const PREFIX: &str = "ETCD_";
 /// etcd's file also takes these names of Go fields as keys. They can restrict access, so they must not be ignored.

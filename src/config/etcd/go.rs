@@ -1,7 +1,7 @@
 //! The values of flags, in Go's notations.
 
 use jiff::SignedDuration;
-use notation::{items, truth, unquoted, Millis};
+use notation::{Millis, items, truth, unquoted};
 
 /// Parses Go's booleans, and those of YAML 1.1, which etcd reads in its file.
 pub(super) fn boolean(text: &str) -> Result<bool, String> {

@@ -3,8 +3,8 @@
 use raftkv::logging::{Form, Output, Rotation, Sink};
 use serde::Deserialize;
 
-use super::{go, Translation};
-use crate::{limits, ConfigError, LogSinks};
+use super::{Translation, go};
+use crate::{ConfigError, LogSinks, limits};
 
 /// The part of `--log-rotation-config-json` that raftkv has. As in etcd, 0 stands for the default.
 #[derive(Default, Deserialize)]

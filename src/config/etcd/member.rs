@@ -12,13 +12,13 @@ use engine::limits::DESCRIPTION_BYTES_MAX;
 use engine::node::enrolment;
 use notation::Peers;
 use protocol::roster;
-use raftkv::runtime::{look_up, EtcdMember, InitialMember, Url};
+use raftkv::runtime::{EtcdMember, InitialMember, Url, look_up};
 
 use super::given::{EtcdArgs, Given, Place, Value};
 use super::go;
 use crate::machine::is_local;
 use crate::value::Id;
-use crate::{paths, refuse, ConfigError, Identity, Settings};
+use crate::{ConfigError, Identity, Settings, paths, refuse};
 
 const NAME: &str = "default";
 pub(super) const CLIENT_URL: &str = "http://localhost:2379";

@@ -34,8 +34,8 @@ use super::value::{Listen, OptionalTimeout};
 use super::{ConfigError, Settings};
 pub use command_line::CommandLine;
 pub use given::EtcdArgs;
-pub(super) use given::{are_flags, is_variable, Place};
 use given::{Given, Value};
+pub(super) use given::{Place, are_flags, is_variable};
 pub use member::founder;
 use raftkv::net::tls::{KeyPair, Restrictions};
 use raftkv::runtime::{EtcdMember, Url, Written};
@@ -218,11 +218,7 @@ fn translate(given: &Given) -> Result<Translation<'_>, Vec<ConfigError>> {
         translation.logging(),
     ];
     translation.refusals.extend(of_ports.into_iter().chain(others).filter_map(Result::err));
-    if has_ports {
-        Ok(translation)
-    } else {
-        Err(translation.refusals)
-    }
+    if has_ports { Ok(translation) } else { Err(translation.refusals) }
 }
 
 impl Translation<'_> {

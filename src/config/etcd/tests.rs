@@ -5,9 +5,9 @@ use front::etcd::TokenTtl;
 use raftkv::net::port::Port;
 use raftkv::runtime::Config;
 
-use super::table::{rows, Rule, TABLE, TITLES};
+use super::table::{Rule, TABLE, TITLES, rows};
 use super::*;
-use crate::{load, ServeArgs};
+use crate::{ServeArgs, load};
 
 const PEER_URLS: &str =
     "--initial-advertise-peer-urls=https://localhost:2380 --listen-peer-urls=https://localhost:2380";
@@ -508,8 +508,7 @@ fn log_flags_become_sinks() {
 
 #[test]
 fn no_flag_that_restricts_access_is_ignored_c120() {
-    let flags =
-        "auth-token auth-token-ttl bcrypt-cost cipher-suites client-cert-allowed-cn client-cert-allowed-hostname \
+    let flags = "auth-token auth-token-ttl bcrypt-cost cipher-suites client-cert-allowed-cn client-cert-allowed-hostname \
                  client-cert-auth client-crl-file enable-grpc-gateway host-whitelist listen-client-http-urls \
                  peer-cert-allowed-cn peer-cert-allowed-hostname peer-client-cert-auth peer-client-cert-file \
                  peer-crl-file peer-trusted-ca-file tls-min-version trusted-ca-file";

@@ -7,12 +7,12 @@ use notation::Notation as _;
 use rustls::CipherSuite;
 
 use super::given::{Given, Place, Value};
-use super::{go, Translation};
+use super::{Translation, go};
 use crate::open_access::UNUSED_TLS;
 use crate::tls::{ClientCerts, TlsUserNames, TlsVersion};
-use crate::{refuse, ConfigError};
+use crate::{ConfigError, refuse};
 use raftkv::net::port::Port;
-use raftkv::net::tls::{AllowedNames, Contents, Files, KeyPair, NodeRule, Restrictions, UserNames, DIALLING_FLAGS};
+use raftkv::net::tls::{AllowedNames, Contents, DIALLING_FLAGS, Files, KeyPair, NodeRule, Restrictions, UserNames};
 use raftkv::runtime::{EtcdMember, Url};
 
 /// The TLS 1.2 suites that raftkv has, by Go's names without `TLS_ECDHE_`.

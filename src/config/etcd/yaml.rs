@@ -211,7 +211,7 @@ impl<'a> Reader<'a> {
                 Node::Nothing => continue,
                 Node::Map(inner) if inner.is_empty() => continue,
                 Node::Map(_) if matters(&flag) => {
-                    return Err((*line, format!("`{}` is not a section of etcd's file", key.escape_debug())))
+                    return Err((*line, format!("`{}` is not a section of etcd's file", key.escape_debug())));
                 }
                 // The key is ignored, so its value only has to be present.
                 Node::Map(_) => ("{...}", &[][..]),

@@ -7,13 +7,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
-use base::limits::memory::{default_io_threads, Budgets, Shape};
+use base::limits::memory::{Budgets, Shape, default_io_threads};
 use datadir::restore::etcd::NodeLimits;
 use notation::{decode, read_at_most, set_variable_of};
 
 use crate::etcd::Place;
-use crate::source::{variable, MergedSettings};
-use crate::{check, preflight, quota, ConfigError, EtcdArgs, ServeArgs, Settings};
+use crate::source::{MergedSettings, variable};
+use crate::{ConfigError, EtcdArgs, ServeArgs, Settings, check, preflight, quota};
 
 const HEADING: &str = "The settings of this host's member";
 /// One of these variables shows that the process has the environment of a member.

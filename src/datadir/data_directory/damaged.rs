@@ -14,7 +14,7 @@ use log::{info, warn};
 use protocol::{ClusterId, Incarnation};
 use storage::wal::{self, WalError};
 
-use super::{is_node_file, DataDirectory, State};
+use super::{DataDirectory, State, is_node_file};
 
 /// The subdirectory that holds the old files.
 pub const ASIDE: &str = "damaged";

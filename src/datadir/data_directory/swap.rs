@@ -17,7 +17,7 @@ use protocol::ClusterId;
 use storage::wal::WalError;
 
 use super::damaged::belongs_to_disk_id;
-use super::{begins_with, DataDirectory, State, ASIDE, FREEZE_FILE};
+use super::{ASIDE, DataDirectory, FREEZE_FILE, State, begins_with};
 
 const KEPT: &str = "before-force";
 

@@ -14,7 +14,7 @@ use storage::snapshot::Backup;
 use storage::wal::OfflineDirectory;
 
 use super::refused;
-use crate::data_directory::{begins_with, DataDirectory, SNAPSHOT_FILES};
+use crate::data_directory::{DataDirectory, SNAPSHOT_FILES, begins_with};
 use crate::recover::{Closing, Epochs, RecoverError, Survivor};
 use crate::restore::LoadedState;
 
@@ -109,8 +109,7 @@ fn not_recovered(error: RecoverError) -> StartError {
 
 /// The error for a recovery that has failed with this code of `raftkv recover` or `raftkv snapshot restore`.
 fn not_forced(error: &dyn std::fmt::Display, hint: &str, code: &str) -> StartError {
-    let of_space =
-        "free space for a copy of the keys, for example by removing any before-force-* directory, and start \
+    let of_space = "free space for a copy of the keys, for example by removing any before-force-* directory, and start \
                     the node again, or write the state to another volume with `raftkv recover save` and restore it";
     let hint = if code == "NO_SPACE" { of_space } else { hint };
     let text = format!("--force-new-cluster has not changed the state: {error}; {hint}");

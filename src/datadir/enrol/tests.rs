@@ -13,7 +13,7 @@ use storage::space::{Sizes, Usage};
 use storage::wal::{Options, Wal};
 
 use super::*;
-use crate::data_directory::{is_log_or_meta, FREEZE_FILE};
+use crate::data_directory::{FREEZE_FILE, is_log_or_meta};
 use crate::recover;
 
 const CLUSTER: ClusterId = ClusterId(7);

@@ -7,9 +7,9 @@
 use std::fmt;
 
 use engine::replica::{BucketAction, BucketAnswer, BucketObject, Holder};
-use protocol::pair::Witness;
 use protocol::Incarnation;
-use serde_json::{json, Value};
+use protocol::pair::Witness;
+use serde_json::{Value, json};
 use storage::snapshot::witness_name;
 
 use super::Survivor;

@@ -12,9 +12,9 @@ use std::path::PathBuf;
 
 use protocol::{Chain, Index, Position, Term};
 
+use super::RecoverError;
 use super::survivor::Survivor;
 use super::uncertain::Uncertain;
-use super::RecoverError;
 
 /// What the directories' logs show when they are compared with the most recent one.
 #[derive(Debug, Default)]

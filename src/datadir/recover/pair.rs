@@ -6,9 +6,9 @@
 use std::fmt;
 
 use notation::quoted;
-use protocol::pair::Witness;
 use protocol::NodeId;
-use serde_json::{json, Value};
+use protocol::pair::Witness;
+use serde_json::{Value, json};
 use storage::snapshot::{witness_json, witness_name};
 
 use super::survivor::Survivor;

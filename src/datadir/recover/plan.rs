@@ -12,14 +12,14 @@ use base::disk::Disk;
 use base::exit_code;
 use notation::quoted;
 use protocol::{ClusterId, EntryId, Index, NodeId};
-use serde_json::{json, Value};
+use serde_json::{Value, json};
 
+use super::RecoverError;
 use super::forks::{self, Branch, Comparison};
 use super::pair::Pair;
-use super::restart::{sorted_ids, Restart, Voter};
+use super::restart::{Restart, Voter, sorted_ids};
 use super::survivor::Survivor;
 use super::uncertain::Uncertain;
-use super::RecoverError;
 
 /// The condition of every claim that nothing is lost. The files cannot prove it.
 const CONDITION: &str = "no directory is an older copy";

@@ -6,16 +6,16 @@ use std::path::{Path, PathBuf};
 use base::disk::Disk;
 use engine::replica;
 use kv::Store;
-use notation::{quoted, Dated, Point};
-use protocol::timeline::RevisionAt;
+use notation::{Dated, Point, quoted};
 use protocol::Index;
-use serde_json::{json, Value};
+use protocol::timeline::RevisionAt;
+use serde_json::{Value, json};
 use storage::snapshot::{self, Backup, Rewound, Summary};
 use storage::wal::{Damage, Missing};
 
 use super::survivor::Survivor;
 use super::{Closing, Epochs, RecoverError};
-use crate::data_directory::{is_node_file, DataDirectory};
+use crate::data_directory::{DataDirectory, is_node_file};
 use crate::layout::{self, Layout};
 use crate::restore::past;
 

@@ -17,7 +17,7 @@ use storage::snapshot::{self, Backup, Newest};
 use storage::wal::{CopyMark, Meta, OfflineDirectory, OfflineLog, WalError};
 
 use super::RecoverError;
-use crate::data_directory::{DataDirectory, State, ASIDE};
+use crate::data_directory::{ASIDE, DataDirectory, State};
 use crate::layout::{self, Layout};
 
 /// A stopped node's data directory, which is locked.

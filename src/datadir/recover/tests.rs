@@ -7,7 +7,7 @@ use kv::Store;
 use protocol::command::Command;
 use protocol::configuration::{Configuration, Learner};
 use protocol::format::{ClusterIdentity, HardState, Member};
-use protocol::pair::{Witness, WITNESS_LEVEL};
+use protocol::pair::{WITNESS_LEVEL, Witness};
 use protocol::{ClusterId, Entry, EntryKind, Incarnation, Index, NodeId, Position, Term};
 use serde_json::json;
 use storage::snapshot;

@@ -8,8 +8,8 @@ use protocol::history::HistoryAction;
 use protocol::users::{UserAction, UserChange};
 use protocol::{Entry, EntryKind, Index};
 
-use super::survivor::Survivor;
 use super::RecoverError;
+use super::survivor::Survivor;
 
 /// The maximum number of uncertain writes to show.
 const SHOWN: usize = 10;

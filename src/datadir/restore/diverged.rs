@@ -8,7 +8,7 @@ use storage::snapshot::{Backup, RestorePoint, Taker};
 use storage::wal::{self, Directory};
 
 use super::{Origin, RestoreError, RestoredNode};
-use crate::data_directory::{begins_with, DataDirectory, SNAPSHOT_FILES};
+use crate::data_directory::{DataDirectory, SNAPSHOT_FILES, begins_with};
 
 /// Replaces the node's snapshots with `backup`. The backup must be from the same cluster and at least as new as those snapshots.
 /// The caller removes the marker only afterwards, so an interrupted replacement can be repeated.

@@ -24,13 +24,13 @@ use notation::Point;
 use protocol::Index;
 use storage::snapshot::ForeignState;
 
-use super::{past, RestoreError};
+use super::{RestoreError, past};
 use crate::limits::RESTORE_ETCD_REVISIONS_SKIPPED;
 pub use bolt::Hash;
 #[cfg(test)]
 pub(crate) use bolt::Writer;
-use bolt::{is_bolt, ReadAt, ReadError, RECOGNISED_BY};
-pub use buckets::{read as read_buckets, KeysDigest};
+use bolt::{RECOGNISED_BY, ReadAt, ReadError, is_bolt};
+pub use buckets::{KeysDigest, read as read_buckets};
 pub use cluster::{Alarm, StoredCluster, StoredMember};
 pub use etcd_freeze::Freeze;
 pub use footprint::{Footprint, NodeLimits};
@@ -72,11 +72,7 @@ impl ReadArgs {
     }
 
     fn hash(self) -> Hash {
-        if self.skip_hash_check {
-            Hash::Ignored
-        } else {
-            Hash::Required
-        }
+        if self.skip_hash_check { Hash::Ignored } else { Hash::Required }
     }
 }
 

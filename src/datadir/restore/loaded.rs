@@ -1,11 +1,11 @@
 //! Restores a state that is in memory, so that the disk needs space for only one copy of it (C-137).
 
-use kv::snapshot::Header;
 use kv::Store;
+use kv::snapshot::Header;
 use protocol::format::Member;
 use storage::snapshot::{Jump, RestorePoint};
 
-use super::{write_meta, Origin, RestoreError, RestoredNode};
+use super::{Origin, RestoreError, RestoredNode, write_meta};
 use crate::data_directory::DataDirectory;
 
 /// A node's state, with the header that its snapshot would have.

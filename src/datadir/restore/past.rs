@@ -9,10 +9,10 @@ use notation::{Dated, Point, Undated};
 use protocol::reply::{Item, Versioned};
 use protocol::transaction::Expiry;
 use protocol::{ClusterId, Index, SessionId};
-use serde_json::{json, Value};
+use serde_json::{Value, json};
 use storage::snapshot::{Backup, ForeignState, Past, Rewound};
 
-use super::{etcd, RestoreError};
+use super::{RestoreError, etcd};
 
 /// A revision of a backup.
 #[derive(Clone, Copy, Debug)]
@@ -41,7 +41,7 @@ impl Chosen {
         let dated = match point {
             None => return Ok(Chosen { revision: past.last, dated: None }),
             Some(&Point::Revision(revision)) if (past.first..=past.last).contains(&revision) => {
-                return Ok(Chosen { revision, dated: None })
+                return Ok(Chosen { revision, dated: None });
             }
             Some(Point::Revision(revision)) => return Err(not_in_file(*revision, past.first, past.last)),
             Some(&Point::Time { seconds, .. }) => Dated::of(seconds, past.revision_at(seconds))

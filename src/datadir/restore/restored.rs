@@ -3,7 +3,7 @@
 use std::fmt;
 
 use protocol::ClusterId;
-use serde_json::{json, Value};
+use serde_json::{Value, json};
 use storage::snapshot::{LogTail, Rewound, Summary};
 
 use super::etcd::{EtcdSummary, NodeLimits};

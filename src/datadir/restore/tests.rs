@@ -146,10 +146,10 @@ fn the_same_file_and_members_make_the_same_cluster_and_nothing_else_does_c42() {
     assert_eq!(first.1, second.1);
     assert_ne!(first.0, second.0, "each disk has a life of its own");
     let other_file = begin(2, &node(0)).1;
-    assert_ne!(other_file.0.cluster, first.1 .0.cluster);
-    assert_ne!(other_file.0.members, first.1 .0.members, "HELLO shows it");
+    assert_ne!(other_file.0.cluster, first.1.0.cluster);
+    assert_ne!(other_file.0.members, first.1.0.members, "HELLO shows it");
     let fewer = NewNode { members: vec![member(0)], ..node(0) };
-    assert_ne!(begin(1, &fewer).1 .0.cluster, first.1 .0.cluster);
+    assert_ne!(begin(1, &fewer).1.0.cluster, first.1.0.cluster);
 }
 
 #[test]

@@ -11,7 +11,7 @@ use storage::wal::{OfflineDirectory, WalError};
 
 use super::etcd_files::{exists, remove_tree, sync};
 use super::{Founders, TakeoverError};
-use crate::layout::{Layout, FROM_ETCD, MEMBER, UNFINISHED};
+use crate::layout::{FROM_ETCD, Layout, MEMBER, UNFINISHED};
 use crate::restore::etcd::FrozenFile;
 use crate::restore::{NewNode, RestoreError};
 

@@ -6,8 +6,8 @@ use base::disk::Failed;
 use base::exit::{self, StartError};
 
 use crate::layout;
-use crate::restore::etcd::Obstacle;
 use crate::restore::RestoreError;
+use crate::restore::etcd::Obstacle;
 
 const GO_BACK: &str = "start etcd again on every member, and run `raftkv move cancel`";
 

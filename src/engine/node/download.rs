@@ -10,7 +10,7 @@ use kv::snapshot::{Encoder, Header};
 use kv::{Prediction, Users};
 use protocol::format::ClusterIdentity;
 use protocol::{ClusterId, Entry, Index, Position};
-use storage::snapshot::{position_in, prelude, SnapshotError, SnapshotSender, StreamVerifier, Taker, Trailer};
+use storage::snapshot::{SnapshotError, SnapshotSender, StreamVerifier, Taker, Trailer, position_in, prelude};
 use storage::wal::{LogReader, ReadResult};
 
 use super::snapshot_worker::Shared;

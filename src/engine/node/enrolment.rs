@@ -117,7 +117,7 @@ fn with_initial(mut record: Enrolment, text: &str) -> Option<Enrolment> {
     for (key, value) in text.strip_prefix(INITIAL_HEAD)?.lines().filter_map(|line| line.split_once(' ')) {
         match key {
             "cluster" if record.place.is_some_and(|(own, _)| u64::from_str_radix(value, 16) != Ok(own.0)) => {
-                return None
+                return None;
             }
             "token" => record.token = Some(Token(u32::from_str_radix(value, 16).ok()?)),
             "advertised" => record.advertised = Some(value.to_owned()),

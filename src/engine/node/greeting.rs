@@ -1,8 +1,8 @@
 //! The HELLO exchange on a peer connection: which nodes are admitted, for which purpose, and how a refusal is reported.
 
-use protocol::format::{negotiate, Hello, HelloReply, Purpose, Refusal};
-use protocol::reply::Reason;
 use protocol::ClusterId;
+use protocol::format::{Hello, HelloReply, Purpose, Refusal, negotiate};
+use protocol::reply::Reason;
 
 use super::links::Target;
 use crate::replica::{self, Replica};

@@ -18,14 +18,14 @@ use std::fmt;
 
 use base::sabotage;
 use base::time::{Span, Time};
+use protocol::NodeId;
 use protocol::format::{Hello, HelloReply, Member, Purpose, Refusal};
 use protocol::reply::Reason;
-use protocol::NodeId;
 
 use super::dial::{Attempt, Dial};
 use super::greeting::{check_answer, greet_node, refused_as, take_cluster, with_cluster};
 use crate::limits;
-use crate::replica::{self, is_known_by_url, Input, Replica};
+use crate::replica::{self, Input, Replica, is_known_by_url};
 use address_check::AddressCheck;
 use copy_check::{CopyCheck, Pass, Probed};
 

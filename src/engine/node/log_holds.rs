@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 
 use base::time::{Span, Time};
-use protocol::log_fetch::{LogFetch, LogPage};
 use protocol::Index;
+use protocol::log_fetch::{LogFetch, LogPage};
 
 use crate::limits;
 

@@ -10,9 +10,9 @@ use base::time::{Span, Time};
 use kv::Restored;
 use log::info;
 use protocol::configuration::Configuration;
-use protocol::format::{negotiate, Hello, HelloReply, Purpose};
+use protocol::format::{Hello, HelloReply, Purpose, negotiate};
 use protocol::snapshot::{Chunk, Transfer};
-use protocol::{snapshot as wire, Frame, Index, NodeId};
+use protocol::{Frame, Index, NodeId, snapshot as wire};
 use storage::snapshot::{Offer, Progress, SnapshotReceiver};
 
 use super::snapshot_worker::Shared;

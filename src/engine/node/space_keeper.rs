@@ -4,9 +4,9 @@
 use base::time::{Span, Time};
 use base::{disk, sabotage};
 use log::debug;
+use protocol::Index;
 use protocol::disk::MemberVolume;
 use protocol::message::Capacity;
-use protocol::Index;
 use raft::{HeldFor, Retention};
 use storage::snapshot::{Progress, ReadBack, SnapshotError};
 use storage::space::{Plan, Sizes, Space, SpaceReport, Usage};

@@ -23,7 +23,7 @@ use protocol::format::{Life, Start};
 use protocol::{Incarnation, NodeId};
 
 use super::text_file;
-use crate::replica::{lacks_start, Seen};
+use crate::replica::{Seen, lacks_start};
 
 pub const NAME: &str = "starts";
 const HEAD: &str = "raftkv starts 1\n";

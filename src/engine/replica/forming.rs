@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use base::time::Time;
 use kv::provisional;
+use protocol::Position;
 use protocol::configuration::Configuration;
 use protocol::format::ClusterIdentity;
 use protocol::message::{Envelope, Message};
-use protocol::Position;
 
 use super::local::Local;
 use super::member::Member;

@@ -4,17 +4,17 @@ use std::sync::Arc;
 
 use base::time::Time;
 use kv::Store;
+use protocol::NodeId;
 use protocol::command::Command;
 use protocol::format::{ClusterIdentity, Hello};
 use protocol::reply::Reason;
-use protocol::NodeId;
 use raft::Raft;
 
 use super::appender::LogRules;
 use super::apply::{Digests, Reclaim};
 use super::chores::Chores;
 use super::disks::Disks;
-use super::formation::{stale_disks, Formation, ReceivedRefusal};
+use super::formation::{Formation, ReceivedRefusal, stale_disks};
 use super::history::Trimming;
 use super::membership::MemberCalls;
 use super::memory::{Memory, OwnCapacity};

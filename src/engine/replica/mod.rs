@@ -58,24 +58,24 @@ use self::member::Member;
 
 pub use appender::as_of;
 pub use apply::replay;
-pub use formation::stale_disks::REMOVED_FOR_DEPLOYERS;
 pub use formation::Refusal;
+pub use formation::stale_disks::REMOVED_FOR_DEPLOYERS;
 pub(crate) use formation::{is_known_by_url, lacks_start};
 pub use history::Retention;
 pub use interface::{
-    awaits_promotion, is_listed_as_learner, peer_addresses, BucketAction, BucketAnswer, BucketObject, BucketRequest,
-    Called, Change, ClockRecord, Completion, ConditionChange, ConnectionId, Control, Credential, Effect, Effects,
-    Enrolment, EpochState, FetchSnapshot, FrozenLeader, Holder, InitialFlags, Input, Intent, Mark, MemberChange,
-    NotChanged, NotLed, NotTaken, PairCondition, PeerMessage, RecentChanges, Recovered, ReplyTo, Request, Seen,
-    Settings, SnapshotFile, SpaceLimits, Stop, TakeSnapshot, Token, WriteResult,
+    BucketAction, BucketAnswer, BucketObject, BucketRequest, Called, Change, ClockRecord, Completion, ConditionChange,
+    ConnectionId, Control, Credential, Effect, Effects, Enrolment, EpochState, FetchSnapshot, FrozenLeader, Holder,
+    InitialFlags, Input, Intent, Mark, MemberChange, NotChanged, NotLed, NotTaken, PairCondition, PeerMessage,
+    RecentChanges, Recovered, ReplyTo, Request, Seen, Settings, SnapshotFile, SpaceLimits, Stop, TakeSnapshot, Token,
+    WriteResult, awaits_promotion, is_listed_as_learner, peer_addresses,
 };
 pub use membership::changed;
 pub use memory::ProcessMemory;
-pub use published::{
-    archive_label, readiness, KnownUsers, MemoryCounts, Published, PublishedDigests, ReadLease, Standing, StateSize,
-    Wait, Waiting as WaitingNode, Waits,
-};
 pub(crate) use published::{Figures, Names, Numbers};
+pub use published::{
+    KnownUsers, MemoryCounts, Published, PublishedDigests, ReadLease, Standing, StateSize, Wait,
+    Waiting as WaitingNode, Waits, archive_label, readiness,
+};
 pub use queue::Hold;
 pub use reads::ReadsBy;
 pub use renewals::AWAITED_RENEWAL;

@@ -10,7 +10,7 @@ use protocol::roster::peer_address;
 use protocol::transaction::{Results, StepResult};
 use protocol::{Index, NodeId, RequestId};
 
-use super::{checks, Call, Connection, Refusal, Service, Tag};
+use super::{Call, Connection, Refusal, Service, Tag, checks};
 use crate::audit::{self, AuditResult, Audited};
 use crate::replica::{Change, Completion, ConnectionId, NotChanged, NotLed, ReplyTo, Request, Standing, WriteResult};
 

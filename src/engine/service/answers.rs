@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kv::{expiry_at, NamedLeases, Outcome, Pinned};
+use kv::{NamedLeases, Outcome, Pinned, expiry_at};
 use protocol::forward::ForwardResult;
 use protocol::member_calls::CallError;
 use protocol::reply::{Effect, OpenLease, Reason};
@@ -14,7 +14,7 @@ use protocol::request::ViewId;
 use protocol::{Index, NodeId, SessionId};
 
 use super::logs::SlowRead;
-use super::overdue::{is_overdue, OVERDUE};
+use super::overdue::{OVERDUE, is_overdue};
 use super::reads::{Read, ReadKind};
 use super::transactions::Continue;
 use super::watches::WatchId;
@@ -76,7 +76,7 @@ impl Service {
                 (reply_to, Finished::Transaction { held, revision, results })
             }
             Completion::Relayed { reply_to, .. } if reply_to.connection == OVERDUE => {
-                return self.removed_overdue(reply_to.request)
+                return self.removed_overdue(reply_to.request);
             }
             Completion::Relayed { reply_to, result } => (reply_to, Finished::Forwarded(result)),
             Completion::Snapshot { reply_to, result } => (reply_to, Finished::Snapshot(result)),
@@ -97,7 +97,7 @@ impl Service {
             }
             Completion::RecentChanges(recent) => return self.take_recent(*recent),
             Completion::Read { token, result } if self.progress.is_awaiting(token) => {
-                return self.report_progress(result.err().map(|(reason, _)| reason))
+                return self.report_progress(result.err().map(|(reason, _)| reason));
             }
             Completion::Read { token, result } => return self.reads.complete(token, result, &mut self.due),
             Completion::View { token, result } => {

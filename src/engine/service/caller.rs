@@ -106,11 +106,7 @@ impl Identity {
     /// The credential for a write as `user`. An entry in the node's name, [`UserId::LOCAL`], has none.
     #[inline]
     pub(super) fn credential_as(self, user: UserId) -> Credential {
-        if user == self.user {
-            self.credential
-        } else {
-            Credential::NONE
-        }
+        if user == self.user { self.credential } else { Credential::NONE }
     }
 
     #[inline]

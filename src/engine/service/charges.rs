@@ -1,8 +1,8 @@
 //! Charges reads, watches, replies and the results of writes to the clients' account (C-180).
 
-use base::account::{Holder, Share, LIGHT_BYTES, PREPAID_BYTES};
+use base::account::{Holder, LIGHT_BYTES, PREPAID_BYTES, Share};
 use bytes::Bytes;
-use kv::{limits, Pinned};
+use kv::{Pinned, limits};
 use protocol::command::Command;
 
 use super::answers::Due;
@@ -96,11 +96,7 @@ impl Service {
             let largest = || latest.clone().map(|write| write.body.len()).max().unwrap_or(0);
             value_len(key).max(*written.get_or_insert_with(largest))
         });
-        if bytes <= REPLY_OVERHEAD_BYTES {
-            0
-        } else {
-            bytes
-        }
+        if bytes <= REPLY_OVERHEAD_BYTES { 0 } else { bytes }
     }
 
     /// Whether a write whose result takes `bytes` may be submitted now. A result cannot wait once its write is

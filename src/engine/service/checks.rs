@@ -1,7 +1,8 @@
 //! Validates requests before they are executed.
 
-use base::limits::{large_command_bytes, STORED_VALUE_BYTES_MAX};
+use base::limits::{STORED_VALUE_BYTES_MAX, large_command_bytes};
 use kv::Reader;
+use protocol::Incarnation;
 use protocol::accesses::{Access, AccessKind};
 use protocol::command::Command;
 use protocol::history::HistoryAction;
@@ -9,7 +10,6 @@ use protocol::members::{MemberAction, MemberChange};
 use protocol::reply::Reason;
 use protocol::transaction::STEPS_MAX;
 use protocol::users::{Rights, UserAction, UserChange};
-use protocol::Incarnation;
 
 use super::{Connection, Refusal, Route, Service, Write};
 use crate::limits;

@@ -1,7 +1,7 @@
 //! Reads of the history: a key's versions, the timeline, and the history's extent.
 
 use bytes::Bytes;
-use kv::{limits, History, Pinned, Timeline, Users};
+use kv::{History, Pinned, Timeline, Users, limits};
 use protocol::history::{HistoryStatus, Versions};
 use protocol::reply::Reason;
 use protocol::timeline::{Difference, Span};
@@ -9,7 +9,7 @@ use protocol::users::Rights;
 use protocol::watch::Change;
 use protocol::{Index, UserId};
 
-use super::{checks, Connection, Keys, Refusal, Response, Service};
+use super::{Connection, Keys, Refusal, Response, Service, checks};
 
 /// A read of the history that is answered with one page.
 #[derive(Clone, Copy, Debug)]

@@ -4,8 +4,8 @@
 //! the requests whose [`Call`](super::Call) names an operation. A front end that takes several steps for one request
 //! keeps the [`Timer`] itself, and calls [`Service::report_slow`].
 
-use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU8, Ordering};
 
 use base::account::Share;
 use base::time::{Span, Time};

@@ -255,11 +255,7 @@ impl Service {
     /// The number of further requests that may be in flight. It is 0 while there is no memory for more waiting reads.
     #[inline]
     pub fn credits(&self) -> u32 {
-        if self.buffers.is_exhausted {
-            0
-        } else {
-            self.credits.free()
-        }
+        if self.buffers.is_exhausted { 0 } else { self.credits.free() }
     }
 
     /// Whether the connection may begin a request other than a write. Its only request may overdraw the credits.

@@ -13,7 +13,7 @@ use protocol::{Index, LogTime};
 
 use super::{Connection, Refusal, Respond, Response, Service, Tag};
 pub use kv::upper_bound;
-use kv::{expiry_at, Pinned, Range, RangeCounts};
+use kv::{Pinned, Range, RangeCounts, expiry_at};
 
 use crate::replica::Request;
 

@@ -20,7 +20,7 @@ use super::history::{PastQuery, PastRead};
 use super::ranges::PendingScan;
 use super::transactions::PendingTransaction;
 use super::watches::{WatchId, WatchedRange};
-use super::{checks, Answer, Call, Connection, Identity, Keys, Login, Refusal, Service, Tag};
+use super::{Answer, Call, Connection, Identity, Keys, Login, Refusal, Service, Tag, checks};
 use crate::node::receipt::{self, What};
 use crate::replica::{ConnectionId, KnownUsers, ReplyTo, Request};
 use crate::slow::Timer;

@@ -7,7 +7,7 @@ use kv::{Outcome, Paused, PausedRun, Pinned};
 use protocol::command::Command;
 use protocol::reply::{Effect, Reason};
 use protocol::request::ViewId;
-use protocol::transaction::{Transaction, RESULTS_BYTES_MAX};
+use protocol::transaction::{RESULTS_BYTES_MAX, Transaction};
 
 use super::{Refusal, Respond, Response, Service, Tag};
 use crate::limits;

@@ -14,7 +14,7 @@ mod intervals;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use base::account::{Ledger, Share, LIGHT_BYTES, WATCH_BYTES};
+use base::account::{LIGHT_BYTES, Ledger, Share, WATCH_BYTES};
 use base::sabotage;
 use kv::{Changes, Cursor, Gap, Pinned, Users};
 use protocol::reply::Reason;
@@ -237,17 +237,8 @@ impl Watches {
             return None;
         }
         let mut changes = recent.blocks_after(after).flat_map(|block| {
-            let places =
-                hit.map_or(
-                    0..block.len(),
-                    |hit| {
-                        if hit.block == block.up_to() {
-                            hit.first..hit.last + 1
-                        } else {
-                            0..0
-                        }
-                    },
-                );
+            let places = hit
+                .map_or(0..block.len(), |hit| if hit.block == block.up_to() { hit.first..hit.last + 1 } else { 0..0 });
             places.map(|place| block.at(place))
         });
         let wanted = changes.by_ref().take(MEASURED_CHANGES_MAX).filter(|change| watch.range.has(change.key));

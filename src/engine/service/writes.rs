@@ -2,14 +2,14 @@
 
 use kv::Reader;
 use protocol::command::Command;
-use protocol::{forward, Sequence, SessionId, UserId};
+use protocol::{Sequence, SessionId, UserId, forward};
 
-use super::logs::{with_keys, Submitted};
+use super::logs::{Submitted, with_keys};
 use super::{Call, Connection, Keys, Refusal, Service};
 use crate::audit::{self, Audited};
 use crate::limits;
 use crate::node::receipt::What;
-use crate::replica::{Credential, ReplyTo, Request, AWAITED_RENEWAL};
+use crate::replica::{AWAITED_RENEWAL, Credential, ReplyTo, Request};
 
 /// An encoded command.
 #[derive(Clone, Copy, Debug)]

@@ -15,7 +15,7 @@ use kv::Changes;
 use super::life::{Pause, Queue};
 use super::{Client, Connections};
 use crate::protocols::After;
-use crate::{limits, Host};
+use crate::{Host, limits};
 
 /// The watches and connections that have output to produce. The changes themselves stay in the store's history until they are sent (C-47).
 #[derive(Default)]

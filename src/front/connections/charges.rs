@@ -3,7 +3,7 @@
 //! Sent bytes stay charged until the transport reports that they have reached the client. That costs a system call, so
 //! transports are measured only once per sweep, unless memory is getting scarce.
 
-use base::account::{Ledger, Share, CONNECTION_BYTES, LIGHT_BYTES, PREPAID_BYTES};
+use base::account::{CONNECTION_BYTES, LIGHT_BYTES, Ledger, PREPAID_BYTES, Share};
 use base::pool::Buffers;
 use base::time::{Span, Time};
 use engine::replica::ConnectionId;
@@ -12,7 +12,7 @@ use engine::service::{Answer, Service};
 use super::timers::Timer;
 use super::{Accepted, Client, Connections};
 use crate::protocols::Admission;
-use crate::{limits, Host};
+use crate::{Host, limits};
 
 /// How often in a row a transport is measured while it holds output. That outlasts a delayed acknowledgement.
 const MEASUREMENTS_MAX: u8 = 16;

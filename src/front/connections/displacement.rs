@@ -4,7 +4,7 @@
 //! *silent* connection, which has begun no request. Instead it makes way, like one that owes a login, when the node has
 //! no memory or no file for a newcomer, or when the thread has too many connections without a login.
 
-use base::account::{Share, CONNECTION_BYTES};
+use base::account::{CONNECTION_BYTES, Share};
 use base::metrics::Counter;
 use base::time::Time;
 use engine::service::Service;
@@ -12,8 +12,8 @@ use protocol::UserId;
 
 use super::life::Life;
 use super::{Accepted, Client, Connections};
-use crate::protocols::Admission;
 use crate::Host;
+use crate::protocols::Admission;
 
 pub(super) const DISPLACED: &str = "the node has too many connections, and this one has had no request or no login";
 

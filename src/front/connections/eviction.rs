@@ -6,7 +6,7 @@
 
 use std::cmp::Reverse;
 
-use base::account::{Share, LIGHT_BYTES, PREPAID_BYTES, WATCH_BYTES};
+use base::account::{LIGHT_BYTES, PREPAID_BYTES, Share, WATCH_BYTES};
 use base::metrics::Counter;
 use base::time::{Span, Time};
 use engine::replica::ConnectionId;
@@ -16,7 +16,7 @@ use super::{Client, Connections};
 use crate::http::StreamId;
 use crate::pace::Pace;
 use crate::protocols::State;
-use crate::{limits, Host};
+use crate::{Host, limits};
 
 /// The shares of which a slow client can hold more than a healthy one.
 const CONTESTED: [Share; 4] = [Share::Calls, Share::Requests, Share::Replies, Share::Unasked];

@@ -22,11 +22,7 @@ impl Hold {
     /// The time at which to look for the next compaction, if the last look has found one. A compaction wakes no io
     /// thread, and a nearly full follower applies nothing while an idle thread holds its memory.
     pub(super) fn next_look(&self, now: Time) -> Time {
-        if now < self.not_before {
-            self.not_before
-        } else {
-            Time::NEVER
-        }
+        if now < self.not_before { self.not_before } else { Time::NEVER }
     }
 }
 

@@ -5,10 +5,10 @@
 
 use base::time::{Span, Time};
 
-use super::life::Life;
 use super::Client;
+use super::life::Life;
 use crate::etcd::Keepalive;
-use crate::{http, limits, Host};
+use crate::{Host, http, limits};
 
 const SWEEP: Span = Span::millis(limits::SWEEP_MS);
 

@@ -47,7 +47,7 @@ use self::client::{Client, Clients};
 use crate::protocols::{Admission, FrontEnds};
 use crate::rates::{Limiter, RateLimits};
 use crate::sampler::Sampler;
-use crate::{etcd, limits, redis, Closed, Host, Protocol, RequestCounts};
+use crate::{Closed, Host, Protocol, RequestCounts, etcd, limits, redis};
 use backlog::Backlog;
 use charges::Unmeasured;
 use eviction::Inspections;

@@ -7,12 +7,12 @@ use engine::replica::ConnectionId;
 use engine::service::Permitted;
 use log::debug;
 
+use super::Connections;
 use super::life::{Life, Pause, Queue};
 use super::timers::Timer;
-use super::Connections;
 use crate::protocols::{Step, Turn};
 use crate::rates::Gate;
-use crate::{limits, Closed, Host, Received};
+use crate::{Closed, Host, Received, limits};
 
 /// The way in which a connection's turn has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

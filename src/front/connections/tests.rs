@@ -6,8 +6,8 @@ use base::account::Share;
 use base::metrics::Metrics;
 use base::pool::Pool;
 use engine::replica::{RecentChanges, WriteResult};
-use kv::sessions::Origin;
 use kv::Store;
+use kv::sessions::Origin;
 use protocol::command::{Command, Operation};
 use protocol::format::Hello;
 use protocol::reply::{Effect, Reason, Reply, ReplyHeader, Status};
@@ -15,10 +15,10 @@ use protocol::request::{ReadMode, Request as Wire, RequestHeader};
 use protocol::transaction::{Action, Step as TransactionStep, TransactionBuilder, Ttl};
 use protocol::users::{Rights, UserAction, UserChange};
 use protocol::watch::{Events, Watch};
-use protocol::{split, Index, RequestId, SessionId, UserId};
+use protocol::{Index, RequestId, SessionId, UserId, split};
 
 use super::*;
-use crate::memory::{unlimited, MemoryHost};
+use crate::memory::{MemoryHost, unlimited};
 
 const PUT: Wire<'_> = Wire::Write(Command::Put { key: b"key", value: b"" });
 

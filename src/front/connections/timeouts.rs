@@ -11,7 +11,7 @@ use super::life::Pause;
 use super::timers::Timer;
 use super::{Client, Connections};
 use crate::protocols::NO_MEMORY;
-use crate::{limits, Host, BARRED};
+use crate::{BARRED, Host, limits};
 
 const NO_LOGIN: &str = "this cluster needs a login, and the connection has had none";
 const NO_ANSWER: &str = "the client has not answered a ping in time (--grpc-keepalive-timeout)";

@@ -16,8 +16,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use base::time::{Span, Time};
 use engine::replica::WriteResult;
 use engine::service::{Identity, Route};
-use kv::limits::{TOKENS_MAX, TOKENS_PER_USER_MAX};
 use kv::Outcome;
+use kv::limits::{TOKENS_MAX, TOKENS_PER_USER_MAX};
 use protocol::command::Command;
 use protocol::reply::Reason;
 use protocol::users::UserChange;
@@ -30,7 +30,7 @@ use super::call::work::{Task, Work};
 use super::limits::TIMEOUT_MS;
 use super::messages::{AuthStatusResponse, AuthenticateRequest, AuthenticateResponse};
 use super::status::Status;
-use token::{log_time, Level, Token};
+use token::{Level, Token, log_time};
 
 /// The tokens that this node shares or is storing. With these, a burst of logins or calls needs only a few entries.
 #[derive(Debug, Default)]

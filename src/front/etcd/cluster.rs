@@ -5,10 +5,11 @@ use std::sync::Arc;
 use engine::replica::Called;
 use protocol::configuration::Configuration;
 use protocol::member_calls::{CallError, MemberCall};
-use protocol::roster::{address, Description};
+use protocol::roster::{Description, address};
 use protocol::{ClusterId, Index, NodeId, Term};
 use serde_json::Value as Json;
 
+use super::Settings;
 use super::call::context::{Context, Halt, Operation};
 use super::call::reply::Reply;
 use super::call::work::Work;
@@ -19,7 +20,6 @@ use super::messages::{
 use super::status::Status;
 use super::wire::table::Built;
 use super::wire::{Encode, Sink};
-use super::Settings;
 
 #[derive(Clone, Copy, Debug)]
 pub struct Header {

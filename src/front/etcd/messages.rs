@@ -2,7 +2,7 @@
 //!
 //! [`super::wire::table`] describes what an entry provides. Fields that raftkv neither reads nor writes are left out.
 
-use super::wire::table::{choices, messages, Bool, Bytes, Choice, Int, List, Nested, Short, Text, Unsigned};
+use super::wire::table::{Bool, Bytes, Choice, Int, List, Nested, Short, Text, Unsigned, choices, messages};
 
 type Header = Nested<ResponseHeader>;
 

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use base::time::Span;
 
-use super::methods::{Method, Shape, METHODS};
+use super::methods::{METHODS, Method, Shape};
 
 /// gRPC's status codes, by their numbers.
 const CODES: [&str; 17] = [

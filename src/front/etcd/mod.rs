@@ -29,7 +29,7 @@ pub mod wire;
 
 use std::sync::Arc;
 
-use base::account::{Reservation, Share, PREPAID_BYTES};
+use base::account::{PREPAID_BYTES, Reservation, Share};
 use base::random::SplitMix64;
 use base::time::{Span, Time};
 use engine::replica::Published;
@@ -42,7 +42,7 @@ use crate::limits::UNAUTHENTICATED_REQUEST_BYTES_MAX;
 use crate::protocols::{Admission, After, Step, Turn};
 use crate::rates::Gate;
 use crate::requests::{Counts, ErrorKind};
-use crate::{Protocol, BARRED};
+use crate::{BARRED, Protocol};
 use access::Entrance;
 pub(crate) use access::Listener;
 pub use access::{Access, Keepalive};
@@ -50,12 +50,12 @@ pub use auth::token::TokenTtl;
 use call::admission::Sweep;
 use call::charges::{is_crowded, stream_limit};
 use call::context::{Context, Halt, Scratch};
-use call::open::{wake, Calls, Intake};
+use call::open::{Calls, Intake, wake};
 use call::pool::Pool;
 use call::{Call, Outlet};
 pub use cluster::{member_id, peer_members_page};
 pub use maintenance::API_VERSION;
-pub use methods::{routes, Route};
+pub use methods::{Route, routes};
 pub use pages::version_page;
 use status::{Code, Status};
 

@@ -2,7 +2,7 @@
 
 use std::io::Write as _;
 
-use super::{BadHead, Event, Framing, Head, RequestHead, Requests, Stop, StreamId, HEAD_BYTES_MAX, INITIAL_WINDOW};
+use super::{BadHead, Event, Framing, HEAD_BYTES_MAX, Head, INITIAL_WINDOW, RequestHead, Requests, Stop, StreamId};
 
 /// The longest line in a chunked body.
 const LINE_BYTES_MAX: usize = 1024;
@@ -60,7 +60,7 @@ impl Connection {
             Body::Ended if self.is_responding => return Err(Stop::Waits),
             Body::Ended => self.head(input, requests, out)?,
             Body::Bytes(_) | Body::Chunk(_) if self.window == 0 => {
-                return Err(if self.is_responding { Stop::Waits } else { Stop::Close })
+                return Err(if self.is_responding { Stop::Waits } else { Stop::Close });
             }
             Body::Bytes(left) | Body::Chunk(left) => {
                 let taken = left.min(input.len().min(self.window) as u64);

@@ -8,8 +8,8 @@ use base::time::Time;
 
 use super::discarded::Discarded;
 use super::{
-    decimal, hpack, Event, Head, Requests, Stop, StreamId, StreamLimit, Streams, HEAD_BYTES_MAX, INITIAL_WINDOW,
-    STREAMS_MAX,
+    Event, HEAD_BYTES_MAX, Head, INITIAL_WINDOW, Requests, STREAMS_MAX, Stop, StreamId, StreamLimit, Streams, decimal,
+    hpack,
 };
 
 pub(super) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
@@ -244,11 +244,11 @@ impl Connection {
             (kind::SETTINGS, 0) if payload.is_empty() => {}
             (kind::GOAWAY, 0) if payload.len() >= 8 => {}
             (kind::RST_STREAM | kind::PRIORITY, 1..) | (kind::PING | kind::SETTINGS | kind::GOAWAY, 0) => {
-                return wrong_size
+                return wrong_size;
             }
             (kind::PUSH_PROMISE, _) => return Err((ErrorCode::Protocol, "a client cannot push")),
             (..=kind::CONTINUATION, _) => {
-                return Err((ErrorCode::Protocol, "a frame has the wrong stream for its type"))
+                return Err((ErrorCode::Protocol, "a frame has the wrong stream for its type"));
             }
             _ => {}
         }

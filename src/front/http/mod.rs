@@ -14,9 +14,9 @@ mod tests;
 
 use base::time::Time;
 pub(crate) use http1::reason;
-pub(crate) use http2::{is_bare_greeting, put_ping, ErrorCode};
+pub(crate) use http2::{ErrorCode, is_bare_greeting, put_ping};
 pub(crate) use request::host_of;
-pub use request::{dns_name_of, is_allowed_host, BadHead, Framing, RequestHead, HEADERS_MAX};
+pub use request::{BadHead, Framing, HEADERS_MAX, RequestHead, dns_name_of, is_allowed_host};
 pub(crate) use streams::Streams;
 
 /// The longest request head or header block.

@@ -1,12 +1,12 @@
 //! The HELLO with which a client starts its connection.
 
-use protocol::format::{negotiate, Hello, HelloReply, Purpose, Refusal};
+use protocol::format::{Hello, HelloReply, Purpose, Refusal, negotiate};
 use protocol::frame;
 use protocol::reply::Reason;
 use protocol::{ClusterId, Incarnation};
 
 use super::{Client, Stage};
-use crate::protocols::{Step, Turn, BARRED};
+use crate::protocols::{BARRED, Step, Turn};
 
 /// Decodes and answers the connection's first frame.
 pub(super) fn take_hello(client: &mut Client, turn: &mut Turn<'_>) -> Result<(), Step> {

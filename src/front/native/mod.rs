@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use base::metrics::Counter;
 use engine::replica::Published;
-use engine::service::{Connection, Refusal, Response, Service, Tag, SHORT_READ_BYTES};
+use engine::service::{Connection, Refusal, Response, SHORT_READ_BYTES, Service, Tag};
 use protocol::command::{Command, LEASES_KEPT_MAX};
 use protocol::frame::{self, FrameError};
 use protocol::repeated::RepeatedEvents;
@@ -19,7 +19,7 @@ use protocol::{Kind, NodeId, RequestId};
 use crate::protocols::{After, Step, Turn};
 use crate::rates::Pass;
 use crate::requests::Counts;
-use crate::{limits, Host, RequestKind};
+use crate::{Host, RequestKind, limits};
 pub use replies::write_body;
 
 /// The position of a frame's kind.

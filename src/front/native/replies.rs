@@ -7,11 +7,11 @@ use protocol::reply::{
     Answer, Detail, Effect, LeaderHint, Reason, Reply, ReplyBody, ReplyHeader, SessionTerms, Status, TakenSnapshot,
 };
 use protocol::transaction::{Results, TransactionResult};
-use protocol::{watch, Index, NodeId, RequestId, SessionId};
+use protocol::{Index, NodeId, RequestId, SessionId, watch};
 
 use super::FrontEnd;
 use crate::requests::ErrorKind;
-use crate::{limits, Host, RequestKind};
+use crate::{Host, RequestKind, limits};
 
 /// A reply whose body is empty or only a message.
 struct Plain<'a> {
@@ -95,7 +95,7 @@ impl FrontEnd {
             Refusal::Expired(_, text) => (Status::ViewExpired, &**text),
             Refusal::Unavailable { text: Some(text), .. } => (Status::NotExecuted, *text),
             Refusal::Unavailable { reason, leader, .. } => {
-                return not_executed(out, request, *reason, *leader, &self.published)
+                return not_executed(out, request, *reason, *leader, &self.published);
             }
         };
         plain(out, request, status, refusal.reason(), text);
@@ -277,9 +277,15 @@ fn member_change(out: &mut Vec<u8>, request: RequestId, result: Result<(), NotCh
         Err(NotChanged::IsHere) => {
             "the member is connected with its known data directory: there is nothing to replace. A new machine needs its own node id"
         }
-        Err(NotChanged::Removed) => "this data directory was removed from the cluster: give the node a new data directory",
-        Err(NotChanged::OtherDisk) => "the node now has a different data directory: check the member list and try again",
-        Err(NotChanged::Frozen) => "a frozen cluster admits no member or data directory: run `raftkv move cancel` first",
+        Err(NotChanged::Removed) => {
+            "this data directory was removed from the cluster: give the node a new data directory"
+        }
+        Err(NotChanged::OtherDisk) => {
+            "the node now has a different data directory: check the member list and try again"
+        }
+        Err(NotChanged::Frozen) => {
+            "a frozen cluster admits no member or data directory: run `raftkv move cancel` first"
+        }
         Err(NotChanged::LevelHeld) => {
             "the leader has `cluster-level = hold`, and this change would raise the feature level: set it to `auto`"
         }
@@ -296,7 +302,9 @@ fn member_change(out: &mut Vec<u8>, request: RequestId, result: Result<(), NotCh
              yet: try again when it has caught up"
         }
         Err(NotChanged::TooMany) => "the cluster already has the maximum number of members: remove one first",
-        Err(NotChanged::TooLarge) => "the members' addresses, names and URLs would exceed their limit: use shorter ones",
+        Err(NotChanged::TooLarge) => {
+            "the members' addresses, names and URLs would exceed their limit: use shorter ones"
+        }
         Err(NotChanged::LeadsAlone) => "this node is the leader, and no other member can take over now",
     };
     plain(out, request, Status::NotExecuted, Reason::CannotChange, text);

@@ -9,7 +9,7 @@ use protocol::reply::{Reason, ReplyBody, Status};
 use protocol::request::{Incoming, LogLevel, Request, RequestHeader};
 use protocol::{Frame, Index, Kind, RequestId};
 
-use super::{replies, Client, FrontEnd};
+use super::{Client, FrontEnd, replies};
 use crate::protocols::Step;
 use crate::sampler::Sampler;
 use crate::{Host, Protocol, RequestKind};

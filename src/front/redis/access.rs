@@ -2,7 +2,7 @@
 
 use kv::Users;
 use protocol::reply::Reason;
-use protocol::users::{is_name, DEFAULT_NAME};
+use protocol::users::{DEFAULT_NAME, is_name};
 use protocol::{RequestId, UserId};
 
 use super::call::Call;

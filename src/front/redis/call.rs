@@ -1,13 +1,13 @@
 //! One attempt to run a command: its checks, its waits, and the evaluation or proposal of the program that it compiles to.
 
-use base::account::{Share, LIGHT_BYTES, PREPAID_BYTES};
+use base::account::{LIGHT_BYTES, PREPAID_BYTES, Share};
 use base::limits;
-use engine::service::{self, is_overdue, Keys, Route, Tag, Write};
+use engine::service::{self, Keys, Route, Tag, Write, is_overdue};
 use engine::slow::Ending;
 use protocol::command::Command;
 use protocol::frame::client_frame_bytes_max;
 use protocol::history::HISTORY_LEVEL;
-use protocol::program::{Instruction, Op, Property, When, INSTRUCTIONS_MAX};
+use protocol::program::{INSTRUCTIONS_MAX, Instruction, Op, Property, When};
 use protocol::reply::Reason;
 use protocol::{Entry, Sequence, SessionId};
 
@@ -15,9 +15,9 @@ use super::compiler::Compiler;
 use super::errors::{self, Done, Halt};
 use super::shape::Shape;
 use super::table::{self, Compile, Run};
-use super::{limits as redis, Awaited, Client, Context, Permit, Scratch, Shared, Step, Taken};
-use crate::resp::{Arguments, Bounds, Malformed, Parser, Skipper, Writer};
+use super::{Awaited, Client, Context, Permit, Scratch, Shared, Step, Taken, limits as redis};
 use crate::RequestKind;
+use crate::resp::{Arguments, Bounds, Malformed, Parser, Skipper, Writer};
 
 /// The name under which commands and transactions that exceed their size are reported.
 const TOO_LARGE: &str = "a call above the size limit";
@@ -218,11 +218,7 @@ impl Call<'_, '_> {
 
     /// Evaluates the compiled command locally if it only reads, and proposes it otherwise. `shape` is unchanged if the command halts.
     pub(super) fn execute(&mut self, shape: &mut Shape) -> Done {
-        if self.only_reads() {
-            self.read(shape)
-        } else {
-            self.propose_program(shape, Numbered::default())
-        }
+        if self.only_reads() { self.read(shape) } else { self.propose_program(shape, Numbered::default()) }
     }
 
     pub(super) fn only_reads(&self) -> bool {

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use base::time::Time;
 
 use super::call::Call;
-use super::compiler::{integer, take, Keyword};
+use super::compiler::{Keyword, integer, take};
 use super::errors::{self, Done, Halt};
-use super::{locked, Choices};
+use super::{Choices, locked};
 use crate::redis::limits::NAME_BYTES_MAX;
 use crate::resp::Arguments;
 
@@ -169,7 +169,7 @@ fn set(call: &mut Call<'_, '_>, subcommand: &[u8], mut arguments: Arguments<'_>)
         // raftkv never evicts or tracks keys.
         (b"no-evict" | b"no-touch", b"on" | b"off", 1) | (b"tracking", b"off", 1) => {}
         (b"tracking", ..) => {
-            return Err(Halt::failed("ERR raftkv sends no invalidations; turn client-side caching off"))
+            return Err(Halt::failed("ERR raftkv sends no invalidations; turn client-side caching off"));
         }
         _ => {
             let known = "CLIENT ID, GETNAME, SETNAME, SETINFO, INFO, LIST, NO-EVICT and REPLY";

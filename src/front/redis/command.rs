@@ -1,12 +1,12 @@
 //! COMMAND, which lists and describes the commands and their subcommands.
 
 use super::call::Call;
-use super::compiler::{take, Keyword};
+use super::compiler::{Keyword, take};
 use super::errors::{self, Done, Halt};
 use super::limits::DESCRIBED_COMMANDS_MAX;
 use super::table::Run::{Read, Write};
-use super::table::{Command, COMMANDS, NONE};
-use crate::resp::{glob, Arguments, Writer};
+use super::table::{COMMANDS, Command, NONE};
+use crate::resp::{Arguments, Writer, glob};
 
 /// About the size of one command's description, without those of its subcommands.
 const DESCRIPTION_BYTES: usize = 128;

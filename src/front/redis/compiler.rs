@@ -4,7 +4,7 @@ use base::limits::KEY_BYTES_MAX;
 use base::time::Time;
 use engine::replica::Published;
 use engine::service::SizeLimits;
-use protocol::program::{Instruction, Op, ProgramBuilder, Property, Test, When, UNIX_TIME};
+use protocol::program::{Instruction, Op, ProgramBuilder, Property, Test, UNIX_TIME, When};
 
 use super::call::Call;
 use super::errors::{self, Done, Halt};
@@ -155,20 +155,12 @@ impl<'c> Compiler<'c> {
 
 /// Returns the operation that makes a key expire at [`time`](Compiler::time), or removes the key if `time` is 0.
 pub(super) fn expire(time: u64) -> Op<'static> {
-    if time > 0 {
-        Op::Expire(time)
-    } else {
-        Op::Remove
-    }
+    if time > 0 { Op::Expire(time) } else { Op::Remove }
 }
 
 /// Like [`expire`], but also sets a new value.
 pub(super) fn set_for(value: &[u8], time: u64) -> Op<'_> {
-    if time > 0 {
-        Op::Set(value, time)
-    } else {
-        Op::Remove
-    }
+    if time > 0 { Op::Set(value, time) } else { Op::Remove }
 }
 
 pub(super) fn integer(text: &[u8]) -> Done<i64> {

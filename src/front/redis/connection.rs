@@ -3,10 +3,10 @@
 use protocol::program::ProgramBuilder;
 
 use super::call::Call;
-use super::compiler::{integer, take, Keyword};
+use super::compiler::{Keyword, integer, take};
 use super::errors::{self, Done, Halt};
 use super::info::REDIS_VERSION;
-use super::{client_list, Choices, Mode, Step};
+use super::{Choices, Mode, Step, client_list};
 use crate::redis::limits::DATABASES;
 use crate::resp::{Arguments, Version};
 

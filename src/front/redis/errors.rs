@@ -123,15 +123,21 @@ pub(super) fn unread(reason: Reason, is_behind: bool) -> Halt {
 pub(super) fn not_executed(reason: Reason) -> Halt {
     Halt::failed(match reason {
         Reason::NoLeader | Reason::NotLeader | Reason::Replaced => {
-            return Halt::Unavailable("no leader responds: an election is in progress, or no majority is reachable")
+            return Halt::Unavailable("no leader responds: an election is in progress, or no majority is reachable");
         }
         Reason::Forming => return Halt::Unavailable("the cluster is not formed yet"),
-        Reason::Overload | Reason::Deadline | Reason::Stopping => return Halt::Unavailable("too many requests are waiting"),
+        Reason::Overload | Reason::Deadline | Reason::Stopping => {
+            return Halt::Unavailable("too many requests are waiting");
+        }
         Reason::Denied => "NOPERM this user lacks a permission that the command needs; not executed",
         Reason::LoginFailed => "NOAUTH the password of this login was changed or removed; not executed, log in again",
         Reason::NoSpace => "OOM the disk, the memory or state-bytes-max allows no more data; not executed, remove keys",
-        Reason::RemovalTooLarge => "OOM not enough memory to change so many keys at once; not executed, split the transaction",
-        Reason::Frozen => "ERR the cluster is frozen for a move back to etcd; not executed, wait or ask its administrator",
+        Reason::RemovalTooLarge => {
+            "OOM not enough memory to change so many keys at once; not executed, split the transaction"
+        }
+        Reason::Frozen => {
+            "ERR the cluster is frozen for a move back to etcd; not executed, wait or ask its administrator"
+        }
         Reason::Version => {
             "ERR writes need feature level 4; not executed: upgrade all members, and set `cluster-level = auto` where it is `hold`"
         }

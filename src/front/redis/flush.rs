@@ -4,8 +4,8 @@
 //! command then removes the keys in parts, which always fit, and tries the whole again for the keys that other clients
 //! have written meanwhile. The command stays in the read buffer until it has ended, so that no later one overtakes it.
 
-use engine::service::ranges::{upper_bound, walk};
 use engine::service::Keys;
+use engine::service::ranges::{upper_bound, walk};
 use kv::limits::SLICE_KEYS;
 use protocol::command::Command;
 use protocol::forward::ForwardResult;
@@ -13,11 +13,11 @@ use protocol::program::{Instruction, Op, ProgramBuilder, When};
 use protocol::reply::Reason;
 use protocol::transaction::{self, Action, TransactionBuilder};
 
+use super::Step;
 use super::call::Call;
 use super::compiler::Keyword;
 use super::databases::{self, KeyRange};
 use super::errors::{self, Done, Halt};
-use super::Step;
 use crate::resp::Arguments;
 
 /// The progress of a command that has begun.

@@ -5,11 +5,11 @@ use std::sync::atomic::Ordering;
 use kv::Deadlines;
 
 use super::call::Call;
-use super::compiler::{take, Keyword};
+use super::compiler::{Keyword, take};
 use super::errors::{self, Done, Halt};
-use super::{locked, topology, Mode};
+use super::{Mode, locked, topology};
 use crate::redis::limits::DATABASES;
-use crate::resp::{glob, Arguments};
+use crate::resp::{Arguments, glob};
 
 /// The Redis version whose replies raftkv imitates. Clients use it to choose commands.
 pub(super) const REDIS_VERSION: &str = "7.0.0";

@@ -3,7 +3,7 @@
 use protocol::program::When::{Always, Failed, Held};
 use protocol::program::{Op, Property, Test};
 
-use super::compiler::{self, take, Compiler, Keyword, Unit};
+use super::compiler::{self, Compiler, Keyword, Unit, take};
 use super::errors::{self, Done, Halt};
 use super::shape::Shape;
 use super::strings::read_property;

@@ -1,6 +1,6 @@
 //! The refusal of a command that raftkv lacks. It names the cause if Redis has that command (C-312).
 
-use super::errors::{quoted, Halt};
+use super::errors::{Halt, quoted};
 use crate::resp::Arguments;
 
 /// The longest name that a report shows.

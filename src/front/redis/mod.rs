@@ -45,16 +45,16 @@ use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use base::account::{Reservation, Share, LIGHT_BYTES, PREPAID_BYTES};
+use base::account::{LIGHT_BYTES, PREPAID_BYTES, Reservation, Share};
 use base::random::SplitMix64;
 use base::time::{Span, Time};
 use engine::service::{Connection, Response, Service};
 use engine::slow::{Phase, Timer};
 use kv::Pinned;
+use protocol::NodeId;
 use protocol::forward::ForwardResult;
 use protocol::program::ProgramBuilder;
 use protocol::reply::Reason;
-use protocol::NodeId;
 
 use crate::limits::CLIENT_OUT_BYTES_MAX;
 use crate::protocols::{After, Step, Turn};
@@ -498,11 +498,7 @@ impl Client {
             }
             other => unreachable!("a Redis connection does not ask for {:?}", std::mem::discriminant(&other)),
         }
-        if waited && !self.waits() {
-            After::Read
-        } else {
-            After::Nothing
-        }
+        if waited && !self.waits() { After::Read } else { After::Nothing }
     }
 
     /// Called when all of the client's input has been processed and its socket is empty.

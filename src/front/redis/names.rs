@@ -39,9 +39,5 @@ impl Call<'_, '_> {
 }
 
 fn memory(name: &[u8]) -> usize {
-    if name.is_empty() {
-        0
-    } else {
-        OVERHEAD_BYTES + name.len()
-    }
+    if name.is_empty() { 0 } else { OVERHEAD_BYTES + name.len() }
 }

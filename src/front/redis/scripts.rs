@@ -5,14 +5,14 @@ mod forms;
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 
-use ring::digest::{digest, SHA1_FOR_LEGACY_USE_ONLY as SHA1};
+use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY as SHA1, digest};
 
 use super::call::Call;
-use super::compiler::{integer, take, Compiler, Keyword};
+use super::compiler::{Compiler, Keyword, integer, take};
 use super::errors::{self, Done, Halt};
 use super::locked;
 use super::shape::Shape;
-use crate::redis::limits::{SCRIPTS_MAX, SCRIPT_BYTES_MAX};
+use crate::redis::limits::{SCRIPT_BYTES_MAX, SCRIPTS_MAX};
 use crate::resp::Arguments;
 use forms::{Form, KNOWN};
 
@@ -32,8 +32,7 @@ impl Loaded {
     }
 
     fn load(&self, text: &[u8]) -> Done<(Sha, Form)> {
-        const UNKNOWN: &str =
-            "ERR raftkv runs no Lua, and this is not one of its built-in lock and rate-limit scripts; use \
+        const UNKNOWN: &str = "ERR raftkv runs no Lua, and this is not one of its built-in lock and rate-limit scripts; use \
                                DELEX key IFEQ value, SET key value IFEQ old, or transactions (WATCH, MULTI, EXEC)";
         let name = sha(text);
         if let Some(form) = self.find(&name) {

@@ -3,7 +3,7 @@
 use engine::limits::{LOGGED_KEY_BYTES_MAX, SLOW_REQUESTS_KEPT};
 
 use super::call::Call;
-use super::compiler::{integer, take, Keyword};
+use super::compiler::{Keyword, integer, take};
 use super::errors::{self, Done, Halt};
 use crate::resp::Arguments;
 

@@ -3,7 +3,7 @@
 use protocol::program::When::{Always, Failed, Held};
 use protocol::program::{Op, Property, Test, When};
 
-use super::compiler::{expire, integer, set_for, take, unsigned, Compiler, Keyword, Unit};
+use super::compiler::{Compiler, Keyword, Unit, expire, integer, set_for, take, unsigned};
 use super::errors::{self, Done, Halt};
 use super::shape::Shape;
 use crate::resp::Arguments;

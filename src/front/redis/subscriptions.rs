@@ -6,7 +6,7 @@ use super::table::Command;
 use super::topology::{self, MASTER_NAME};
 use super::{Client, FrontEnd, Mode};
 use crate::redis::limits::{NAME_BYTES_MAX, SUBSCRIPTIONS_MAX};
-use crate::resp::{glob, Arguments, Version, Writer};
+use crate::resp::{Arguments, Version, Writer, glob};
 use engine::replica::Published;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -10,8 +10,8 @@ use super::shape::Shape;
 use super::strings::read_property;
 use super::subscriptions::Kind::{Channel, Pattern};
 use super::{
-    access, client_list, command, connection, flush, info, keys, missing, scripts, slow_log, strings, subscriptions,
-    topology, transaction, wait, walk, Step,
+    Step, access, client_list, command, connection, flush, info, keys, missing, scripts, slow_log, strings,
+    subscriptions, topology, transaction, wait, walk,
 };
 use crate::requests::RequestKind;
 use crate::resp::Arguments;

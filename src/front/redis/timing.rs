@@ -11,9 +11,9 @@ use super::call::Call;
 use super::compiler::Keyword;
 use super::table::{Command, Run};
 use super::{Client, Permit, Step};
+use crate::RequestKind;
 use crate::limits::LIMITED_READ_BYTES;
 use crate::resp::{Arguments, Malformed, Parsed};
-use crate::RequestKind;
 
 impl Client {
     /// The timer of the commands that were received at this time.
@@ -84,7 +84,7 @@ impl Call<'_, '_> {
         let bytes = match parsed {
             Ok(Parsed::Needs(bytes)) if *bytes <= LIMITED_READ_BYTES => return true,
             Ok(Parsed::Command(arguments, bytes)) if *bytes <= LIMITED_READ_BYTES && is_exempt(arguments.clone()) => {
-                return true
+                return true;
             }
             Ok(Parsed::Needs(bytes) | Parsed::Command(_, bytes)) => *bytes,
             Err(_) => 0,

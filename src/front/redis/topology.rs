@@ -1,14 +1,14 @@
 //! Presents the cluster to Redis clients as one master with replicas, through ROLE, SENTINEL, CLUSTER and MOVED (C-69).
 
 use engine::replica::Published;
-use protocol::reply::{MemberStatus, Reason};
 use protocol::NodeId;
+use protocol::reply::{MemberStatus, Reason};
 
 use super::call::Call;
-use super::compiler::{take, Keyword};
+use super::compiler::{Keyword, take};
 use super::errors::{self, Done, Halt};
 use super::{Mode, Settings};
-use crate::resp::{slot, Arguments, Writer, SLOTS};
+use crate::resp::{Arguments, SLOTS, Writer, slot};
 
 /// The name under which Sentinel clients ask for the leader.
 pub(super) const MASTER_NAME: &str = "raftkv";
@@ -139,7 +139,7 @@ pub(super) fn cluster(call: &mut Call<'_, '_>, mut arguments: Arguments<'_>) -> 
         (b"nodes", None, _) => call.topology()?.lines(&mut call.out()),
         (b"info", None, _) => call.topology()?.summary(&mut call.out()),
         _ => {
-            return Err(errors::unknown_subcommand(subcommand, "CLUSTER SLOTS, SHARDS, NODES, INFO, MYID and KEYSLOT"))
+            return Err(errors::unknown_subcommand(subcommand, "CLUSTER SLOTS, SHARDS, NODES, INFO, MYID and KEYSLOT"));
         }
     }
     Ok(())
@@ -159,7 +159,7 @@ pub(super) fn sentinel(call: &mut Call<'_, '_>, mut arguments: Arguments<'_>) ->
         (b"get-master-addr-by-name", Some(true)) => _ = out.array(2).bulk(&leader.host).bulk(leader.port.to_string()),
         (b"get-master-addr-by-name", Some(false)) => _ = out.null_array(),
         (_, Some(false)) => {
-            return Err(Halt::failed(format!("ERR No such master with that name; use '{MASTER_NAME}'")))
+            return Err(Halt::failed(format!("ERR No such master with that name; use '{MASTER_NAME}'")));
         }
         _ => {
             let known = "SENTINEL MASTERS, MASTER, GET-MASTER-ADDR-BY-NAME, SENTINELS, REPLICAS and SLAVES";

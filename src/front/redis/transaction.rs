@@ -5,7 +5,7 @@ use protocol::program::{Instruction, Op, ProgramBuilder, Test, When};
 use protocol::{Sequence, SessionId};
 
 use super::call::{Call, Numbered};
-use super::compiler::{take, unsigned, Keyword};
+use super::compiler::{Keyword, take, unsigned};
 use super::databases::PREFIXES;
 use super::errors::{Done, Halt};
 use super::keys;

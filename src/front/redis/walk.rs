@@ -5,16 +5,16 @@
 
 use base::account::Shortage;
 use engine::service::ranges::{self, upper_bound};
-use kv::{limits, Item, ViewPinned};
-use protocol::keys::prefix_end;
+use kv::{Item, ViewPinned, limits};
 use protocol::Index;
+use protocol::keys::prefix_end;
 
 use super::call::Call;
-use super::compiler::{integer, take, unsigned, Keyword};
+use super::compiler::{Keyword, integer, take, unsigned};
 use super::databases::{self, KeyRange};
 use super::errors::{self, Done, Halt};
-use super::{limits as redis, locked, Context, Permit, Step};
-use crate::resp::{glob, Arguments, Version, Writer};
+use super::{Context, Permit, Step, limits as redis, locked};
+use crate::resp::{Arguments, Version, Writer, glob};
 
 /// An iteration over a key range of one database, with the results collected so far.
 #[derive(Debug, Default)]
@@ -160,7 +160,10 @@ pub(super) fn scan(call: &mut Call<'_, '_>, mut arguments: Arguments<'_>) -> Don
     call.admit_reply(limits::PAGE_BYTES_MAX)?;
     if cursor != 0 {
         let unknown = || {
-            Halt::unsupported("a SCAN with an unknown cursor", "ERR invalid cursor: a cursor belongs to one node, and this one has expired or is another's; start again with 0, and send all of a scan to one node")
+            Halt::unsupported(
+                "a SCAN with an unknown cursor",
+                "ERR invalid cursor: a cursor belongs to one node, and this one has expired or is another's; start again with 0, and send all of a scan to one node",
+            )
         };
         let resume = locked(&call.shared.cursors).resume(cursor).ok_or_else(unknown)?;
         // Any client can name any cursor: it must not lead out of the range that was authorised.

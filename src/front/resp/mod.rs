@@ -7,7 +7,7 @@ mod inline;
 mod parser;
 mod writer;
 
-pub use parser::{take_get, Arguments, Bounds, Malformed, Parsed, Parser, Skipper};
+pub use parser::{Arguments, Bounds, Malformed, Parsed, Parser, Skipper, take_get};
 pub use writer::{Version, Writer};
 
 /// The number of hash slots in Redis Cluster.

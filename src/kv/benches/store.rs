@@ -18,10 +18,10 @@ use std::time::Duration;
 
 use base::random::SplitMix64;
 use crossbeam_skiplist::SkipMap;
-use protocol::command::Command;
 use protocol::Index;
+use protocol::command::Command;
 use raftkv_kv::Store;
-use rustix::time::{clock_gettime, ClockId};
+use rustix::time::{ClockId, clock_gettime};
 
 /// The number of operations in each phase after the inserts.
 const OPERATIONS: u64 = 1_000_000;
@@ -54,11 +54,7 @@ fn main() {
 
 fn measure<const N: usize>(settings: &Settings, key: impl Fn(u64) -> [u8; N]) -> String {
     let keys = |numbers: &[u64]| std::array::from_fn(|at| key(numbers.get(at).copied().unwrap_or_default()));
-    if settings.crossbeam {
-        crossbeam(settings, keys)
-    } else {
-        raftkv(settings, keys)
-    }
+    if settings.crossbeam { crossbeam(settings, keys) } else { raftkv(settings, keys) }
 }
 
 fn raftkv<const N: usize>(settings: &Settings, keys: impl Fn(&[u64]) -> Keys<N>) -> String {

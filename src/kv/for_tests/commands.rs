@@ -2,7 +2,7 @@
 
 use base::random::SplitMix64;
 use protocol::command::{BatchBuilder, Command, Leases, Operation};
-use protocol::history::{HistoryAction, EVERYTHING};
+use protocol::history::{EVERYTHING, HistoryAction};
 use protocol::transaction::{Action, CompareTarget, Comparison, Condition, RangeRead, Step, TransactionBuilder, Ttl};
 use protocol::{Index, LogTime, SessionId};
 

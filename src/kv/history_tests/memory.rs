@@ -79,9 +79,9 @@ fn sparse_spans_are_unmapped_with_and_without_history_c96() {
         assert!(steps > 50 && store.memory().unused < SPAN_BYTES as u64, "{steps} steps to {:?}", store.memory());
         let StoreMemory { overhead, unused, .. } = store.memory();
         assert_eq!((store.memory(), store.digest()), (StoreMemory { overhead, unused, ..before }, digest));
-        assert!((10..8_000_u32)
-            .step_by(20)
-            .all(|key| store.get(&key.to_be_bytes()).unwrap().value == [key as u8; 3_000]));
+        assert!(
+            (10..8_000_u32).step_by(20).all(|key| store.get(&key.to_be_bytes()).unwrap().value == [key as u8; 3_000])
+        );
     }
 }
 

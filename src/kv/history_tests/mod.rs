@@ -4,13 +4,13 @@ mod memory;
 mod resume;
 mod stored_once;
 
+use protocol::Sequence;
 use protocol::command::{Command, Operation};
 use protocol::configuration::RECORDED_LEVEL;
-use protocol::history::{HistoryAction, EVERYTHING, HISTORY_LEVEL};
+use protocol::history::{EVERYTHING, HISTORY_LEVEL, HistoryAction};
 use protocol::transaction::{Action, RangeRead, Results, Step, StepResult, TransactionBuilder, Ttl};
-use protocol::Sequence;
 
-use super::for_tests::{execute, of_steps, reloaded, transact, Taking, HELD, REMOVE_ALL};
+use super::for_tests::{HELD, REMOVE_ALL, Taking, execute, of_steps, reloaded, transact};
 use super::sessions::Origin;
 use super::*;
 use crate::limits;

@@ -22,7 +22,7 @@ pub use admission::{Admission, Fit, Need};
 pub use defragmentation::Moves;
 pub use lending::Offer;
 pub use members::{is_clearly_less, smallest};
-pub use planner::{allowed_history, free_for_history, Entries, Plan, Planner, Readings};
+pub use planner::{Entries, Plan, Planner, Readings, allowed_history, free_for_history};
 
 #[cfg(test)]
 mod tests;

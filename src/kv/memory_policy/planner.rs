@@ -15,11 +15,11 @@
 use base::limits::memory::Budgets;
 use base::limits::thresholds::*;
 use base::time::{Span, Time};
-use protocol::memory::MemoryReport;
 use protocol::Index;
+use protocol::memory::MemoryReport;
 
 use super::defragmentation::{Defragmentation, Moves};
-use super::lending::{borrowed, Offer, Recall};
+use super::lending::{Offer, Recall, borrowed};
 use crate::limits::HELD_HISTORY_BYTES_MAX;
 use crate::{ReaderLimits, StoreMemory};
 

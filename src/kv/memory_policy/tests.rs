@@ -5,8 +5,8 @@ use base::limits::thresholds::{
     BACKGROUND_PACE, DEFRAGMENT_IDLE_MS, DELIVERY_MS, LOAN_TIMEOUT_MS, RECALL_TIMEOUT_MS, URGENT_PACE,
 };
 use base::time::{Span, Time};
-use protocol::memory::MemoryReport;
 use protocol::Index;
+use protocol::memory::MemoryReport;
 
 use super::*;
 use crate::StoreMemory;

@@ -3,13 +3,13 @@
 mod allocator;
 
 use base::pool::SPAN_BYTES;
+use protocol::Sequence;
 use protocol::command::{Command, Operation};
 use protocol::roles::{KeyRange, Permission, Role};
 use protocol::transaction::{Step, Ttl};
-use protocol::Sequence;
 
 use self::allocator::global_bytes;
-use super::for_tests::{execute_as, of_steps, reloaded, HELD};
+use super::for_tests::{HELD, execute_as, of_steps, reloaded};
 use super::sessions::Origin;
 use super::*;
 use crate::limits::{KEYS_EXPIRED_PER_ENTRY, SESSION_TTL_MS};

@@ -6,12 +6,12 @@ use std::collections::BTreeSet;
 
 use model::{Change, Keys, Model, Stored};
 use protocol::command::Command;
-use protocol::history::{HistoryAction, EVERYTHING};
+use protocol::history::{EVERYTHING, HistoryAction};
 use protocol::transaction::{Action, Step};
 use protocol::watch::Happened;
 
 use super::for_tests::commands::{Commands, KEYS};
-use super::for_tests::{append, execute, transact, Taking, REMOVE_ALL};
+use super::for_tests::{REMOVE_ALL, Taking, append, execute, transact};
 use super::sessions::Origin;
 use super::*;
 

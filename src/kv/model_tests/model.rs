@@ -183,7 +183,7 @@ impl Model {
             (_, None) => return Outcome::HistoryRefused(Refusal::HistoryOff),
             (HistoryAction::Compact(EVERYTHING), Some((_, enabled_at))) => Some((revision, enabled_at)),
             (HistoryAction::Compact(to), Some((compacted, _))) if to.0 <= compacted => {
-                return Outcome::HistoryRefused(Refusal::Compacted)
+                return Outcome::HistoryRefused(Refusal::Compacted);
             }
             (HistoryAction::Compact(to), Some((_, enabled_at))) if to.0 <= revision => Some((to.0, enabled_at)),
             _ => return Outcome::HistoryRefused(Refusal::FutureRevision),

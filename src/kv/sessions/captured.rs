@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use protocol::SessionId;
 
-use super::{number_of, Number, Session, Sessions};
+use super::{Number, Session, Sessions, number_of};
 use crate::table::Table;
 
 /// All sessions at one revision. They share their memory with the store, and later entries copy what they change.

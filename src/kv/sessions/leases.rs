@@ -6,7 +6,7 @@
 use base::sabotage;
 use protocol::{LogTime, SessionId, UserId};
 
-use super::{is_shared, number_of, Origin, Session, Sessions};
+use super::{Origin, Session, Sessions, is_shared, number_of};
 use crate::limits;
 
 const EXTENDED_BIT: u32 = 63;

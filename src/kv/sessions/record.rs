@@ -26,7 +26,7 @@ use protocol::{Index, LogTime, Sequence, SessionId, UserId};
 
 use super::{Kept, Lease, Session, WINDOW};
 use crate::outcome::{Executed, Outcome, Refusal};
-use crate::{digest, UsersRefusal};
+use crate::{UsersRefusal, digest};
 
 const HEAD_BYTES: usize = 28;
 const RESULT_BYTES: usize = 40;

@@ -4,18 +4,18 @@
 //! Under loom, blocks come from loom's allocator and are not freed before the end, so that a read after free trips the block's guard
 //! instead of reading arbitrary memory.
 
+use std::alloc::Layout;
 #[cfg(loom)]
 use std::alloc::handle_alloc_error;
-use std::alloc::Layout;
 use std::ptr::NonNull;
 
 #[cfg(loom)]
 use loom::alloc::{alloc, dealloc};
 
 #[cfg(not(loom))]
-use super::node::{prefetch, CACHE_LINE};
+use super::node::{CACHE_LINE, prefetch};
 #[cfg(not(loom))]
-use base::pool::{out_of_memory, Cache, DrainingSpans, Heap};
+use base::pool::{Cache, DrainingSpans, Heap, out_of_memory};
 
 /// Bytes of the next free block that are prefetched. The hardware prefetcher handles the rest.
 #[cfg(not(loom))]

@@ -9,20 +9,20 @@ mod changed;
 use std::mem;
 use std::ptr::NonNull;
 
+use protocol::Index;
 use protocol::transaction::Expiry;
 use protocol::watch::Happened;
-use protocol::Index;
 
 use self::changed::{Changed, ChangedNodes};
 use super::change_log::ChangeLog;
 use super::fingers::Fingers;
-use super::list::{free_unlinked, Heights, List, Unlinked, WholeList};
+use super::list::{Heights, List, Unlinked, WholeList, free_unlinked};
 use super::node::{Memory, NewVersion, Node, NodeRef, VersionRef};
 use crate::changes::Cause;
 use crate::sessions::Sessions;
 use crate::sync::LEVELS;
 use crate::tables::Tables;
-use crate::{digest, Bounds, Features, Found, Item, KeyChange, Session, Stamps, Versioned};
+use crate::{Bounds, Features, Found, Item, KeyChange, Session, Stamps, Versioned, digest};
 
 /// The error for a key that is not greater than the previous key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

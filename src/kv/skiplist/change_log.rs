@@ -17,17 +17,17 @@ mod readers;
 
 use std::collections::VecDeque;
 use std::ptr::NonNull;
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
 use protocol::Index;
 
 pub(super) use self::readers::{Cursor, LogCache, PinnedLog, Retained, SharedLog};
 
-use super::node::{prefetch_node, prefetch_version, Node, NodeRef, Version, VersionRef};
-use crate::history::{seconds, Bounds, HistoryLimit, HistorySize};
+use super::node::{Node, NodeRef, Version, VersionRef, prefetch_node, prefetch_version};
+use crate::history::{Bounds, HistoryLimit, HistorySize, seconds};
 use crate::sync::{AtomicPtr, Chunk, ChunkHeap, LOG_CHUNK as CHUNK};
-use crate::{digest, Hold};
+use crate::{Hold, digest};
 
 pub(super) const RECORD_BYTES: u64 = size_of::<Record>() as u64;
 /// The largest total that a record holds. The unit tests have less, so that their small values exceed it too.

@@ -23,9 +23,9 @@
 
 use std::ptr::NonNull;
 
+use super::Writer;
 use super::list::Unlinked;
 use super::node::{Node, NodeRef, VersionRef, Wanted};
-use super::Writer;
 use crate::fifo::Fifo;
 
 /// Copying this many bytes counts as one step.

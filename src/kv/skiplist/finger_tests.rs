@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use base::random::SplitMix64;
-use protocol::transaction::Expiry;
 use protocol::Index;
+use protocol::transaction::Expiry;
 
 use super::*;
-use crate::operations::Written;
 use crate::Versioned;
+use crate::operations::Written;
 
 type Model = BTreeMap<Vec<u8>, u64>;
 

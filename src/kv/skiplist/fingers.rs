@@ -13,10 +13,10 @@ use std::ptr::NonNull;
 use base::pool::charged_bytes;
 
 use super::blocks::Blocks;
-use super::node::{prefetch, Node, NodeRef, Wanted, CACHE_LINE};
+use super::node::{CACHE_LINE, Node, NodeRef, Wanted, prefetch};
 use super::warm::LANES;
-use crate::sync::FINGER_HEIGHT;
 use crate::StoreMemory;
+use crate::sync::FINGER_HEIGHT;
 
 /// Maximum number of fingers per chunk. A chunk is an array, so an insertion moves half of its fingers on average.
 pub(super) const CHUNK: usize = if cfg!(loom) { 2 } else { 31 };

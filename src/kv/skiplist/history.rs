@@ -6,11 +6,11 @@
 //! record created or superseded is unlinked.
 
 use base::sabotage;
+use protocol::Index;
 use protocol::configuration::RECORDED_LEVEL;
 use protocol::watch::Happened;
-use protocol::Index;
 
-use super::change_log::{Cursor, PinnedLog, Retained, RELEASED};
+use super::change_log::{Cursor, PinnedLog, RELEASED, Retained};
 use super::node::{NodeRef, VersionRef};
 use super::reader::{State, ViewPinned};
 use crate::history::{Bounds, KeyChange, OmittedValue};

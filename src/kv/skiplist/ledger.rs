@@ -1,9 +1,9 @@
 //! The uses of the list's memory, and the limits on what readers may hold of it (C-94, C-97).
 
+use super::Writer;
 use super::change_log::RECORD_BYTES;
 use super::defragment::Cycle;
-use super::node::{blocks_bytes_max, TOMBSTONE_BYTES};
-use super::Writer;
+use super::node::{TOMBSTONE_BYTES, blocks_bytes_max};
 use crate::sync::Ordering;
 use crate::{ReaderLimits, StoreMemory, ViewCounts};
 

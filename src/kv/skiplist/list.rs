@@ -7,7 +7,7 @@ use super::change_log::SharedLog;
 use super::fingers::Fingers;
 use super::node::{Head, Memory, Node, NodeRef, Version, Wanted};
 use crate::fifo::Fifo;
-use crate::sync::{AtomicU64, AtomicUsize, Ordering, LEVELS};
+use crate::sync::{AtomicU64, AtomicUsize, LEVELS, Ordering};
 
 /// A published list.
 pub(super) struct List {

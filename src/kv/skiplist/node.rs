@@ -28,7 +28,7 @@ use std::alloc::Layout;
 use std::marker::PhantomData;
 use std::ptr::{self, NonNull};
 
-pub(super) use self::memory::{blocks_bytes_max, Head, Memory};
+pub(super) use self::memory::{Head, Memory, blocks_bytes_max};
 use base::pool::{block_bytes, charged_bytes};
 use protocol::transaction::Expiry;
 use protocol::watch::Happened;
@@ -36,7 +36,7 @@ use protocol::{Index, SessionId};
 
 use crate::changes::Cause;
 use crate::sync::{Alive, AtomicBool, AtomicPtr, Ordering};
-use crate::{digest, Found, OmittedValue, Versioned};
+use crate::{Found, OmittedValue, Versioned, digest};
 
 pub(super) const CACHE_LINE: usize = 64;
 

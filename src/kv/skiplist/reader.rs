@@ -1,17 +1,17 @@
 //! The readers' side: pinning a revision and reading at it.
 
 use base::sabotage;
+use protocol::Index;
 use protocol::request::ViewId;
 use protocol::transaction::Expiry;
-use protocol::Index;
 
 use super::change_log::{LogCache, SharedLog};
 use super::history::{History, LoggedChanges};
-use super::list::{descend, List};
+use super::list::{List, descend};
 use super::node::{NodeRef, VersionRef, Wanted};
 use super::shared::Shared;
-use super::warm::{Lanes, Warmed, LANES};
-use crate::sync::{fence, Arc, Ordering};
+use super::warm::{LANES, Lanes, Warmed};
+use crate::sync::{Arc, Ordering, fence};
 use crate::view::snapshot_slot;
 use crate::{Found, Hold, Item, Stamps, Users, Versioned};
 

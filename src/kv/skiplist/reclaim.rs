@@ -3,12 +3,12 @@
 use base::sabotage;
 
 use super::change_log::RELEASED;
-use super::list::{descend, free_unlinked, Retired, Unlinked};
-use super::node::{prefetch_version, NodeRef, VersionRef, Wanted};
+use super::list::{Retired, Unlinked, descend, free_unlinked};
+use super::node::{NodeRef, VersionRef, Wanted, prefetch_version};
 use super::shortcuts::Tag;
 use super::{Held, Writer};
 use crate::digest;
-use crate::sync::{fence, Ordering, FINGER_HEIGHT};
+use crate::sync::{FINGER_HEIGHT, Ordering, fence};
 
 /// Retired versions are no longer in the CPU caches when they are freed, so each is prefetched this many steps ahead.
 const LOOK_AHEAD: usize = 8;

@@ -5,7 +5,7 @@ use std::fmt;
 use super::list::WholeList;
 use super::shared::Shared;
 use crate::limits;
-use crate::sync::{fence, Arc, Ordering};
+use crate::sync::{Arc, Ordering, fence};
 use crate::tables::Tables;
 
 /// A replaced list, to be passed to the thread that frees it. If it is dropped early, its remaining memory is freed when the store and all

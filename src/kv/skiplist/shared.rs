@@ -6,11 +6,11 @@ use std::sync::Mutex;
 use protocol::Index;
 
 use super::list::{List, WholeList};
+use crate::Hold;
 use crate::stamps::SharedStamps;
 use crate::sync::{AtomicBool, AtomicPtr, AtomicU64, AtomicUsize, Ordering, READERS};
 use crate::users::RecentUsers;
 use crate::view::ViewTable;
-use crate::Hold;
 
 /// The value of a slot that pins no revision.
 const IDLE: u64 = u64::MAX;

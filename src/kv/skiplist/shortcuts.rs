@@ -7,7 +7,7 @@
 use std::mem;
 use std::ptr::NonNull;
 
-use super::node::{prefetch, Node, NodeRef, Wanted};
+use super::node::{Node, NodeRef, Wanted, prefetch};
 
 /// Nodes per bucket. Together with their tags they fill a cache line.
 const WAYS: usize = 5;

@@ -10,22 +10,22 @@ use protocol::format::ClusterIdentity;
 use protocol::history::HISTORY_LEVEL;
 use protocol::roles::Role;
 use protocol::transaction::{Expiry, LARGE_LEVEL};
-use protocol::users::{UserTable, TOKEN_TTL_LEVEL};
+use protocol::users::{TOKEN_TTL_LEVEL, UserTable};
 use protocol::watch::Happened;
 use protocol::{
-    Chain, EntryId, Incarnation, Index, LogTime, NodeId, Position, Sequence, SessionId, Term, FEATURE_LEVEL,
+    Chain, EntryId, FEATURE_LEVEL, Incarnation, Index, LogTime, NodeId, Position, Sequence, SessionId, Term,
 };
 
-use super::records::{read_bounds, split_record, Items, KeyChanges, SessionRecords, BOUNDS_BYTES};
+use super::records::{BOUNDS_BYTES, Items, KeyChanges, SessionRecords, read_bounds, split_record};
 use super::stamps::StampDecoder;
 use super::{
-    block_checksum, fold, header_checksum, records_bytes_max, Damaged, Footer, Header, Kind, NewerFormat, Reason,
-    END_MAGIC, FIRST_VERSION, FOOTER_BODY_BYTES, FOOTER_BYTES, FRAME_BYTES_MAX, HEADER_FIXED_BYTES, HEAD_BYTES, MAGIC,
-    VERSION, VERSION_WITH_CONFIGURATION, VERSION_WITH_EXPIRY, VERSION_WITH_HISTORY, VERSION_WITH_LEVEL,
-    VERSION_WITH_USERS,
+    Damaged, END_MAGIC, FIRST_VERSION, FOOTER_BODY_BYTES, FOOTER_BYTES, FRAME_BYTES_MAX, Footer, HEAD_BYTES,
+    HEADER_FIXED_BYTES, Header, Kind, MAGIC, NewerFormat, Reason, VERSION, VERSION_WITH_CONFIGURATION,
+    VERSION_WITH_EXPIRY, VERSION_WITH_HISTORY, VERSION_WITH_LEVEL, VERSION_WITH_USERS, block_checksum, fold,
+    header_checksum, records_bytes_max,
 };
 use crate::users::Tokens;
-use crate::{limits, Features, Found, Session, StampRecord, Users, Versioned};
+use crate::{Features, Found, Session, StampRecord, Users, Versioned, limits};
 
 /// Decodes and validates one file. Pass the next [`Decoder::wants`] bytes of the file to [`Decoder::take`] until `wants` returns 0. After
 /// an error, the decoder is positioned before the invalid header or block.
@@ -370,7 +370,7 @@ impl Decoder {
             match change.what {
                 Happened::Written(versioned) => self.check(change.key, Found { versioned, ends: change.ends })?,
                 _ if change.key.len() > base::limits::KEY_BYTES_MAX => {
-                    return Err(Reason::Length("length of a key or value"))
+                    return Err(Reason::Length("length of a key or value"));
                 }
                 _ => {}
             }
@@ -461,11 +461,7 @@ impl Head {
 
     /// The size of the next block, if that is read together with this one.
     fn next_block_bytes(&self) -> usize {
-        if self.kind == Kind::SplitChanges {
-            HEAD_BYTES + self.count() as usize
-        } else {
-            0
-        }
+        if self.kind == Kind::SplitChanges { HEAD_BYTES + self.count() as usize } else { 0 }
     }
 
     fn count(&self) -> u64 {

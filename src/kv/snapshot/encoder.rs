@@ -13,11 +13,11 @@ use protocol::users::USERS_LEVEL;
 use super::records::{put_bounds, put_change, put_item, split_change};
 use super::stamps::put_stamp;
 use super::{
-    block_checksum, fold, header_checksum, Footer, Header, Kind, END_MAGIC, FIRST_VERSION, FOOTER_BODY_BYTES,
-    FOOTER_BYTES, FRAME_BYTES_MAX, HEADER_FIXED_BYTES, HEAD_BYTES, MAGIC, VERSION_WITH_CONFIGURATION,
-    VERSION_WITH_EXPIRY, VERSION_WITH_HISTORY, VERSION_WITH_LARGE_VALUES, VERSION_WITH_LEVEL, VERSION_WITH_USERS,
+    END_MAGIC, FIRST_VERSION, FOOTER_BODY_BYTES, FOOTER_BYTES, FRAME_BYTES_MAX, Footer, HEAD_BYTES, HEADER_FIXED_BYTES,
+    Header, Kind, MAGIC, VERSION_WITH_CONFIGURATION, VERSION_WITH_EXPIRY, VERSION_WITH_HISTORY,
+    VERSION_WITH_LARGE_VALUES, VERSION_WITH_LEVEL, VERSION_WITH_USERS, block_checksum, fold, header_checksum,
 };
-use crate::{limits, Item, KeyChange, Session, StampRecord};
+use crate::{Item, KeyChange, Session, StampRecord, limits};
 
 /// Encodes one file: the header, the changes of the history, items in ascending order, sessions, and the footer. The encoder does no I/O. Each call appends the next
 /// part of the file to a buffer.

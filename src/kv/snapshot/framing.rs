@@ -2,8 +2,8 @@
 
 use byteorder::{ByteOrder, LittleEndian};
 
-use super::{block_checksum, fold, header_checksum, Damaged, Kind, Reason};
-use super::{FOOTER_BODY_BYTES, FRAME_BYTES_MAX, HEADER_FIXED_BYTES, HEAD_BYTES, MAGIC};
+use super::{Damaged, Kind, Reason, block_checksum, fold, header_checksum};
+use super::{FOOTER_BODY_BYTES, FRAME_BYTES_MAX, HEAD_BYTES, HEADER_FIXED_BYTES, MAGIC};
 
 /// Verifies the checksums and the hash of a file that arrives in pieces. A *frame* is the header, or a block with its
 /// head.

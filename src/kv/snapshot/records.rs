@@ -8,7 +8,7 @@ use protocol::transaction::Expiry;
 use protocol::watch::Happened;
 use protocol::{Index, SessionId};
 
-use super::{Kind, HEAD_BYTES};
+use super::{HEAD_BYTES, Kind};
 use crate::changes::Cause;
 use crate::limits::value_bytes_max;
 use crate::{Bounds, Found, Item, KeyChange, OmittedValue, Session, Versioned};

@@ -15,7 +15,7 @@ use std::ops::Range;
 use protocol::timeline::RevisionAt;
 use protocol::{Index, LogTime};
 
-use super::{reading, Jump, Run, Stamps};
+use super::{Jump, Run, Stamps, reading};
 use crate::limits::CLOCK_JUMP_SECONDS_MIN;
 
 /// Clocks that are less than this many seconds apart agree.

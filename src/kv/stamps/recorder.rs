@@ -4,13 +4,13 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use protocol::command::Command;
-use protocol::timeline::{RevisionAt, CLOCK_CORRECTION_LEVEL, STAMPS_LEVEL};
+use protocol::timeline::{CLOCK_CORRECTION_LEVEL, RevisionAt, STAMPS_LEVEL};
 use protocol::{Index, LogTime, Sequence, UserId};
 
-use super::{reading, Jump, Run, Stamps, LEADER, SET_BACK_SECONDS_MIN};
+use super::{Jump, LEADER, Run, SET_BACK_SECONDS_MIN, Stamps, reading};
 use crate::limits::CLOCK_JUMP_SECONDS_MIN;
 use crate::sessions::Origin;
-use crate::{digest, Store};
+use crate::{Store, digest};
 
 /// The stamps that readers see. They include those of every published revision.
 #[derive(Default)]

@@ -3,7 +3,7 @@
 use base::random::SplitMix64;
 use protocol::command::{Command, Operation};
 use protocol::history::HistoryAction;
-use protocol::timeline::{RevisionAt, RevisionSummary, Span, CLOCK_CORRECTION_LEVEL, STAMPS_LEVEL};
+use protocol::timeline::{CLOCK_CORRECTION_LEVEL, RevisionAt, RevisionSummary, STAMPS_LEVEL, Span};
 use protocol::transaction::{Step, TransactionBuilder, Ttl};
 use protocol::users::{Rights, UserAction, UserChange};
 use protocol::{Index, LogTime, Sequence, UserId};

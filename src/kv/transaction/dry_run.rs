@@ -6,16 +6,16 @@
 use std::collections::BTreeMap;
 
 use protocol::transaction::{
-    Action, CompareTarget, Comparison, Condition, RangeRead, Step, StepResult, Transaction, RESULTS_BYTES_MAX,
+    Action, CompareTarget, Comparison, Condition, RESULTS_BYTES_MAX, RangeRead, Step, StepResult, Transaction,
 };
 use protocol::{Index, LogTime, SessionId};
 
 use super::overlay::{Copied, Draft, Held, Overlay, Value};
-use super::ranges::{upper_bound, RangeCounts, Walk};
-use super::{branch, chosen_steps, Keys, Paused};
+use super::ranges::{RangeCounts, Walk, upper_bound};
+use super::{Keys, Paused, branch, chosen_steps};
 use crate::expiries::Expiries;
 use crate::limits;
-use crate::operations::{decide, Found, Lifetime, Write, Written};
+use crate::operations::{Found, Lifetime, Write, Written, decide};
 use crate::outcome::{Outcome, Refusal};
 
 /// The reason why a dry run has no result.

@@ -11,9 +11,9 @@ mod read_only;
 
 use std::sync::{Arc, LazyLock};
 
-use protocol::command::{Batch, Operation};
-use protocol::transaction::{Action, Step, StepResult, Steps, Transaction, Ttl, NESTING_MAX};
 use protocol::Index;
+use protocol::command::{Batch, Operation};
+use protocol::transaction::{Action, NESTING_MAX, Step, StepResult, Steps, Transaction, Ttl};
 
 use super::changes::Cause;
 use super::cost::Grant;
@@ -22,8 +22,8 @@ use super::outcome::{Outcome, Refusal};
 use super::size::allocated_by_step;
 use super::{Found, History, Range};
 pub use dry_run::PausedRun;
-use dry_run::{holds, DryRun, Halt};
-pub use ranges::{upper_bound, RangeCounts};
+use dry_run::{DryRun, Halt, holds};
+pub use ranges::{RangeCounts, upper_bound};
 pub use read_only::read;
 
 /// The results of a transaction's steps, encoded as in a reply.
@@ -109,7 +109,7 @@ impl Applying<'_> {
                     Ok(plan) => plan,
                     Err(Halt::Paused) => return Err(Paused),
                     Err(Halt::Refused(position, why)) => {
-                        return Ok((Outcome::TransactionRefused { position, why }, None))
+                        return Ok((Outcome::TransactionRefused { position, why }, None));
                     }
                 }
             }
@@ -238,24 +238,22 @@ fn chosen_steps<'a, 'h>(
     let mut next_position = if held[0] { 0 } else { transaction.then_count() };
     let (mut lists, mut depth) = ([branch(transaction, held[0]); NESTING_MAX + 1], 0);
     let mut held = held[1..].iter();
-    std::iter::from_fn(move || loop {
-        let Some(step) = lists[depth].next() else {
-            depth = depth.checked_sub(1)?;
-            continue;
-        };
-        next_position += u16::from(depth == 0);
-        if let Action::Nested(nested) = step.action {
-            depth += 1;
-            lists[depth] = branch(&nested, *held.next().expect("every nested transaction that runs was tested"));
+    std::iter::from_fn(move || {
+        loop {
+            let Some(step) = lists[depth].next() else {
+                depth = depth.checked_sub(1)?;
+                continue;
+            };
+            next_position += u16::from(depth == 0);
+            if let Action::Nested(nested) = step.action {
+                depth += 1;
+                lists[depth] = branch(&nested, *held.next().expect("every nested transaction that runs was tested"));
+            }
+            return Some((next_position - 1, step));
         }
-        return Some((next_position - 1, step));
     })
 }
 
 fn branch<'a>(transaction: &Transaction<'a>, held: bool) -> Steps<'a> {
-    if held {
-        transaction.then()
-    } else {
-        transaction.otherwise()
-    }
+    if held { transaction.then() } else { transaction.otherwise() }
 }

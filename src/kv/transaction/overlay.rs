@@ -4,12 +4,12 @@ use std::borrow::Borrow;
 use std::collections::BTreeMap;
 use std::ops::Bound::{Included, Unbounded};
 
+use protocol::Index;
 use protocol::reply::{Item, Versioned};
 use protocol::transaction::Expiry;
-use protocol::Index;
 
-use crate::operations::{Decimal, Found, Write, Written};
 use crate::Range;
+use crate::operations::{Decimal, Found, Write, Written};
 
 /// The form in which an overlay holds a key or a value: borrowed from the entry and the store, or [`Copied`].
 pub(super) trait Held: Borrow<[u8]> + Ord + Clone {

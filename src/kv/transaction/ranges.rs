@@ -3,14 +3,14 @@
 
 use std::collections::VecDeque;
 
-use protocol::reply::{Item, Versioned};
-use protocol::transaction::{RangeItemsBuilder, RangeRead, RESULTS_BYTES_MAX};
 use protocol::Index;
+use protocol::reply::{Item, Versioned};
+use protocol::transaction::{RESULTS_BYTES_MAX, RangeItemsBuilder, RangeRead};
 
-use super::overlay::{Held, Overlay};
 use super::Paused;
+use super::overlay::{Held, Overlay};
 use crate::operations::Found;
-use crate::{limits, Range};
+use crate::{Range, limits};
 
 /// The search for the start of a range counts as this many visited keys.
 const SEARCH_COST: u64 = 4;

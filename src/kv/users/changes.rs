@@ -8,7 +8,7 @@ use protocol::users::{Account, Grant, Rights, User, UserAction, UserChange, User
 use protocol::{Index, LogTime, UserId};
 
 use super::{Tokens, Users};
-use crate::{limits, Outcome};
+use crate::{Outcome, limits};
 
 /// A copy of the tables that a change modifies, before the limits are checked.
 pub(super) struct Draft {

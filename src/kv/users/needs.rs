@@ -5,7 +5,7 @@ use protocol::command::Command;
 use protocol::roles::ROLES_LEVEL;
 use protocol::transaction::Ttl;
 use protocol::users::Rights;
-use protocol::{Sequence, UserId, FEATURE_LEVEL};
+use protocol::{FEATURE_LEVEL, Sequence, UserId};
 
 use super::Users;
 use crate::sessions::Sessions;

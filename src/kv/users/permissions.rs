@@ -5,10 +5,10 @@
 
 use std::sync::Arc;
 
+use protocol::UserId;
 use protocol::keys::prefix_end;
 use protocol::roles::Role;
 use protocol::users::{Account, Grant, Rights};
-use protocol::UserId;
 
 use super::ALLOCATION_BYTES;
 

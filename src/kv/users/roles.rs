@@ -1,8 +1,8 @@
 //! Changes to the roles, and to whether clients must log in (C-110, C-111).
 
-use protocol::roles::{AuthChange, KeyRange, Permission, Role, ROOT_NAME};
-use protocol::users::{Grant, Rights};
 use protocol::UserId;
+use protocol::roles::{AuthChange, KeyRange, Permission, ROOT_NAME, Role};
+use protocol::users::{Grant, Rights};
 
 use super::changes::Draft;
 use super::{Users, UsersRefusal};

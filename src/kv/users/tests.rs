@@ -10,10 +10,10 @@ use protocol::users::UserAction::{self, Add, Grant, Remove, Revoke, SetPassword}
 use protocol::users::{Rights, UserChange};
 use protocol::{Index, Sequence, SessionId, UserId};
 
-use super::{covers, UsersRefusal};
+use super::{UsersRefusal, covers};
 use crate::for_tests::{execute_as, round_trip};
 use crate::sessions::Origin;
-use crate::{limits, NamedLeaseQuery, Outcome, Store};
+use crate::{NamedLeaseQuery, Outcome, Store, limits};
 
 const ROOT: UserId = UserId(2);
 const ANN: UserId = UserId(3);
@@ -149,11 +149,13 @@ fn a_reader_has_the_users_of_the_revision_that_it_pins_c59() {
     let (mut reader, first) = (log.0.reader(), log.0.applied());
     let last = Index(first.0 + 5_000);
     std::thread::scope(|scope| {
-        scope.spawn(move || loop {
-            let pinned = reader.pin();
-            assert_eq!(pinned.users().revision(), pinned.applied());
-            if pinned.applied() == last {
-                break;
+        scope.spawn(move || {
+            loop {
+                let pinned = reader.pin();
+                assert_eq!(pinned.users().revision(), pinned.applied());
+                if pinned.applied() == last {
+                    break;
+                }
             }
         });
         while log.0.applied() < last {

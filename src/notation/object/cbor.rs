@@ -2,7 +2,7 @@
 
 use serde_json::{Map, Value};
 
-use super::{text_or_hex, Budget, DEPTH_MAX};
+use super::{Budget, DEPTH_MAX, text_or_hex};
 
 /// The tag of self-described CBOR.
 pub(super) const MAGIC: &[u8] = b"\xd9\xd9\xf7";
@@ -45,9 +45,5 @@ fn half_precision(bits: u16) -> f64 {
     let exponent = i32::from(bits >> 10 & 0x1f);
     let significand = f64::from(bits & 0x3ff) + if exponent == 0 { 0.0 } else { 1024.0 };
     let magnitude = significand * 2_f64.powi(exponent.max(1) - 25);
-    if bits >> 15 == 0 {
-        magnitude
-    } else {
-        -magnitude
-    }
+    if bits >> 15 == 0 { magnitude } else { -magnitude }
 }

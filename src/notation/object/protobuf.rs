@@ -1,9 +1,9 @@
 //! Decodes the protobuf of an API server: an envelope with the kind, around a message that begins with the metadata.
 
 use protocol::varint::varint;
-use serde_json::{json, Map, Value};
+use serde_json::{Map, Value, json};
 
-use super::{text_or_hex, Budget, DEPTH_MAX};
+use super::{Budget, DEPTH_MAX, text_or_hex};
 
 pub(super) const MAGIC: &[u8] = b"k8s\0";
 /// The first field of a Secret's envelope.

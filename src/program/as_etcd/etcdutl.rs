@@ -8,8 +8,8 @@ use clap::{Args, Parser, Subcommand, ValueEnum};
 use config::EtcdArgs;
 use datadir::inspect::{self, Totals};
 use datadir::layout;
-use datadir::restore::etcd::{ReadArgs, RestoreArgs, JUMP_MAX};
 use datadir::restore::RestoreError;
+use datadir::restore::etcd::{JUMP_MAX, ReadArgs, RestoreArgs};
 use raftkv::runtime::ETCD_VERSION;
 use raftkv::{logging, system};
 use serde_json::json;
@@ -149,7 +149,10 @@ fn restore(flags: &Restore) -> ExitCode {
 }
 
 fn next_step(data: &Path) -> String {
-    format!("{} is ready for raftkv. The cluster forms once all members of\n--initial-cluster are restored from this file and started.", data.display())
+    format!(
+        "{} is ready for raftkv. The cluster forms once all members of\n--initial-cluster are restored from this file and started.",
+        data.display()
+    )
 }
 
 fn fail(error: &RestoreError) -> ExitCode {

@@ -9,7 +9,7 @@ use std::process::ExitCode;
 use config::{EtcdArgs, ServeArgs};
 use raftkv::runtime::ETCD_VERSION;
 
-use crate::{refuse, serve, COMMIT};
+use crate::{COMMIT, refuse, serve};
 
 const USAGE: &str = "\
 Usage: etcd [FLAGS]

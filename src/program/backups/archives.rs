@@ -101,11 +101,7 @@ pub(super) fn read_options(arguments: &ArchiveArgs) -> ReadOptions<'_> {
 }
 
 fn instance_role(arguments: S3Args) -> InstanceRole {
-    if arguments.instance_role {
-        InstanceRole::Used
-    } else {
-        InstanceRole::Ignored
-    }
+    if arguments.instance_role { InstanceRole::Used } else { InstanceRole::Ignored }
 }
 
 pub(super) fn notes(globals: &Globals) -> Notes {
@@ -148,11 +144,7 @@ fn write(arguments: &RunArgs, globals: &Globals) -> Result<ExitCode, Error> {
 fn conclude(findings: &Findings, globals: &Globals) -> ExitCode {
     let Findings { text, object, is_ok } = findings;
     let printed = if globals.output == cli::Output::Json { cli::print(&object.to_string()) } else { cli::print(text) };
-    if *is_ok {
-        printed
-    } else {
-        ExitCode::from(exit_code::PROBLEMS)
-    }
+    if *is_ok { printed } else { ExitCode::from(exit_code::PROBLEMS) }
 }
 
 /// `--keep 30` could mean days or backups, and a guess would delete what was meant to stay.

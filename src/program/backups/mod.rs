@@ -11,13 +11,13 @@ use backup_reader::BackupError;
 use clap::Subcommand;
 use config::IdentityArgs;
 use datadir::restore::past::PastKeys;
-use datadir::restore::{self, etcd, NewNode, RestoreError, Source};
+use datadir::restore::{self, NewNode, RestoreError, Source, etcd};
 use datadir::{inspect, recover};
 use notation::Point;
 use raftkv::runtime::close_epochs;
 use raftkv::system;
-use s3::witness::Access;
 use s3::InstanceRole;
+use s3::witness::Access;
 use storage::snapshot;
 
 use crate::refuse;

@@ -3,15 +3,15 @@
 use std::path::Path;
 
 use base::disk::{Disk, Failed};
-use datadir::restore::etcd::{self, Obstacle, ReadArgs, StoredMember, Substitutes, Survey};
 use datadir::restore::RestoreError;
+use datadir::restore::etcd::{self, Obstacle, ReadArgs, StoredMember, Substitutes, Survey};
 use datadir::takeover::founders;
 
 use super::cluster::{Cluster, Voter};
 use super::error::MoveError;
 use super::flags::{self, MemberFlags};
 use super::report::{MemberRow, Report};
-use super::{download, rules, Plan};
+use super::{Plan, download, rules};
 
 pub(super) fn file(path: &Path, read: ReadArgs, plan: Plan) -> Result<Report, MoveError> {
     let disk = Disk::real();

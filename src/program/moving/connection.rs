@@ -8,8 +8,8 @@ use datadir::restore::etcd::{Alarm, Freeze, StoredMember, Substitutes};
 use front::etcd::messages::{self, AlarmAction, AlarmMember, AlarmRequest, AlarmResponse, AlarmType};
 use front::etcd::messages::{AuthRoleGrantPermissionRequest, AuthRoleRequest, AuthRolesResponse, Permission};
 use front::etcd::messages::{MemberListResponse, ResponseHeader, SnapshotResponse, StatusResponse};
-use net::grpc::{path, printable, Status};
-use net::{status_of, Caller, Endpoints, Page};
+use net::grpc::{Status, path, printable};
+use net::{Caller, Endpoints, Page, status_of};
 
 use super::error::Failure;
 

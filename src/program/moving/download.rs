@@ -8,7 +8,7 @@ use std::path::Path;
 
 use datadir::restore::etcd::{self, ReadArgs, Survey};
 use protocol::Index;
-use terminal::{size, ProgressLine};
+use terminal::{ProgressLine, size};
 
 use super::cluster::Voter;
 use super::error::MoveError;

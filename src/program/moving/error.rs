@@ -5,8 +5,8 @@ use std::process::ExitCode;
 
 use base::exit_code;
 use config::ConfigError;
-use datadir::restore::etcd::Obstacle;
 use datadir::restore::RestoreError;
+use datadir::restore::etcd::Obstacle;
 use protocol::reply::Effect;
 
 /// The reason why a member cannot be used. Each variant has the member's URL.

@@ -7,12 +7,12 @@ use std::fmt;
 use cli::EtcdTarget;
 use datadir::restore::etcd::{Alarm, Freeze, Substitutes};
 use front::etcd::messages::AlarmAction;
-use serde_json::{json, Value};
+use serde_json::{Value, json};
 
 use super::cluster::Cluster;
 use super::error::{Failure, MoveError};
 use super::report::Report;
-use super::{check, rules, Plan};
+use super::{Plan, check, rules};
 
 /// A frozen member has everything in its file, so killing it is safe (C-210).
 const SWAP: &str = "\

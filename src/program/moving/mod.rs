@@ -206,11 +206,7 @@ fn approve(report: &Report, is_confirmed: bool, globals: &Globals) -> Result<(),
 
 fn show(report: &Report, globals: &Globals) -> ExitCode {
     let printed = print(&report.to_string(), &report.json(), globals);
-    if report.obstacles.is_empty() {
-        printed
-    } else {
-        ExitCode::from(exit_code::PROBLEMS)
-    }
+    if report.obstacles.is_empty() { printed } else { ExitCode::from(exit_code::PROBLEMS) }
 }
 
 fn print(text: &str, json: &Value, globals: &Globals) -> ExitCode {

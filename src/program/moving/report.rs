@@ -7,12 +7,12 @@ use config::{PlannedMember, PlannedNode};
 use datadir::restore::etcd::{EtcdSummary, MovedHistory, Obstacle, StoredCluster, Substitutes, Survey};
 use datadir::takeover::founders;
 use protocol::roster;
-use serde_json::{json, Value};
+use serde_json::{Value, json};
 use terminal::table;
 
+use super::Plan;
 use super::connection::{Listed, MemberStatus};
 use super::flags::{self, MemberFlags};
-use super::Plan;
 
 pub(super) const CONSEQUENCES: &str = "\
 A frozen etcd serves reads, but refuses every write with `corrupt cluster`.
@@ -44,8 +44,7 @@ pub(super) struct MemberRow {
 fn large_value(bytes: usize) -> Option<Obstacle> {
     (bytes > base::limits::STORED_VALUE_BYTES_MAX).then(|| {
         let what = format!("etcd has a value of {}, which is above the default limit", terminal::size(bytes as u64));
-        let remedy =
-            "to go on writing such values, keep --max-request-bytes; for 10 MiB, give each member 1856 MiB of \
+        let remedy = "to go on writing such values, keep --max-request-bytes; for 10 MiB, give each member 1856 MiB of \
                       memory and 1 GiB of disk";
         Obstacle::new("large_value", what, remedy)
     })

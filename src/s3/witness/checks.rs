@@ -3,12 +3,12 @@
 use std::sync::Barrier;
 use std::time::{Duration, Instant};
 
-use super::{Store, ATTEMPT_TIME};
+use super::{ATTEMPT_TIME, Store};
+use crate::Error;
 use crate::error::Kind;
 use crate::http::Http;
 use crate::place::Call;
 use crate::retry::Backoff;
-use crate::Error;
 
 const PROBE_CONTENTS: &[u8] = b"raftkv checks that this object cannot be created twice\n";
 const OVERWRITE_CONTENTS: &[u8] = b"raftkv checks that the store accepts writes\n";

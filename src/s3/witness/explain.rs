@@ -2,11 +2,11 @@
 
 use std::io::ErrorKind;
 
-use super::{Store, ATTEMPT_TIME};
-use crate::error::{quoted, Kind};
+use super::{ATTEMPT_TIME, Store};
+use crate::Error;
+use crate::error::{Kind, quoted};
 use crate::place::Call;
 use crate::replies::Refusal;
-use crate::Error;
 
 impl Store {
     pub(super) fn shown(&self) -> String {

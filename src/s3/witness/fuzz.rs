@@ -7,10 +7,10 @@ use reqsign_aws_v4::Credential;
 use ureq::http::{Response, Uri};
 
 use super::{key_file, locate, location};
-use crate::error::{is_unprintable, quoted, Kind};
+use crate::error::{Kind, is_unprintable, quoted};
 use crate::files::sections;
 use crate::http::uses_proxy;
-use crate::place::{plain_url, Call};
+use crate::place::{Call, plain_url};
 use crate::replies::{Refusal, Reply};
 use crate::{Error, SCHEME};
 

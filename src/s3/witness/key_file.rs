@@ -7,9 +7,9 @@ use std::path::Path;
 
 use reqsign_aws_v4::Credential;
 
-use crate::error::Kind;
-use crate::files::{sections, TOP};
 use crate::Error;
+use crate::error::Kind;
+use crate::files::{TOP, sections};
 
 const BYTES_MAX: u64 = 64 << 10;
 

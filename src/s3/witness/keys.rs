@@ -10,13 +10,13 @@ use std::time::Instant;
 use reqsign_aws_v4::Credential;
 use reqsign_core::SigningCredential as _;
 
-use super::{key_file, Access, ATTEMPT_TIME};
-use crate::error::{quoted, Kind};
+use super::{ATTEMPT_TIME, Access, key_file};
+use crate::Error;
+use crate::error::{Kind, quoted};
 use crate::host::context;
 use crate::http::Http;
 use crate::login::Sources;
 use crate::retry::Failure;
-use crate::Error;
 
 const MISSING: &str = "the node has no credentials for the witness: give its process AWS_ACCESS_KEY_ID and \
                        AWS_SECRET_ACCESS_KEY, name a file with them in the setting `witness-credentials`, or set \

@@ -5,8 +5,8 @@ use reqsign_core::Context;
 
 use crate::error::is_unprintable;
 use crate::host::context;
-use crate::place::{plain_url, split, Place};
-use crate::profile::{aws_endpoint, bucket_url, Profile};
+use crate::place::{Place, plain_url, split};
+use crate::profile::{Profile, aws_endpoint, bucket_url};
 use crate::{Error, SCHEME};
 
 /// The most bytes in the endpoint, the region, the bucket and the prefix together. Each configuration entry has them.

@@ -27,7 +27,7 @@ use self::keys::Keys;
 use crate::error::Kind;
 use crate::host::{context, context_without_files};
 use crate::http::Http;
-use crate::place::{checksum, Call, Place, CHECKSUM_HEADER};
+use crate::place::{CHECKSUM_HEADER, Call, Place, checksum};
 use crate::profile::Profile;
 use crate::replies::Refusal;
 use crate::{Error, InstanceRole};

@@ -6,10 +6,10 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use base::exit;
-use rustix::event::{poll, PollFd, PollFlags, Timespec};
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
-use super::logger::{Front, Route};
 use super::FRONT;
+use super::logger::{Front, Route};
 use crate::limits;
 
 /// How long an exiting process waits for a stalled server log. A busy disk or CPU can stall logging for several hundred milliseconds.

@@ -13,7 +13,7 @@ use super::compress::Compressor;
 use super::fatal::write_stderr;
 use super::options::Rotation;
 use super::rotated::Rotated;
-use super::sinks::{lines, NANOS_PER_MS};
+use super::sinks::{NANOS_PER_MS, lines};
 use super::{BACKGROUND, COUNTERS};
 use crate::background::Task;
 use crate::limits;

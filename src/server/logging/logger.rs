@@ -2,8 +2,8 @@
 
 use std::cell::{OnceCell, RefCell};
 use std::io::{self, Write};
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use log::{LevelFilter, Log, Metadata, Record};
 
@@ -12,7 +12,7 @@ use super::names::NameBuffer;
 use super::queue::Queues;
 use super::record::{self, Line};
 use super::sinks::Sinks;
-use super::{Filter, FilterError, COUNTERS};
+use super::{COUNTERS, Filter, FilterError};
 
 /// The path that lines take to the sinks.
 pub(super) enum Route {

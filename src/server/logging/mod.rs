@@ -40,7 +40,7 @@ pub use fatal::{
     exit_on_fatal_signals, exit_on_panic, exit_process, exit_process_immediately, flush_in_signal_handler,
     write_stderr, write_stderr_in_signal_handler, write_stderr_untruncated,
 };
-pub use filter::{parse_level, Filter, FilterError};
+pub use filter::{Filter, FilterError, parse_level};
 use logger::{Front, Route};
 pub use options::{Form, Options, Output, Rotation, Sink};
 pub use pattern::{Pattern, PatternError};

@@ -7,8 +7,8 @@ use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
 use crossbeam_queue::ArrayQueue;
-use rustix::event::{poll, Timespec};
-use rustix::thread::{gettid, Pid};
+use rustix::event::{Timespec, poll};
+use rustix::thread::{Pid, gettid};
 
 use super::COUNTERS;
 use crate::limits;

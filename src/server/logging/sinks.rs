@@ -5,11 +5,11 @@ use std::sync::atomic::Ordering;
 
 use log::{Level, LevelFilter};
 
+use super::COUNTERS;
 use super::file::LogFile;
 use super::options::{Form, Output, Sink};
 use super::pattern::{self, Pattern};
 use super::record::Line;
-use super::COUNTERS;
 use crate::limits;
 
 pub(super) const NANOS_PER_MS: u64 = 1_000_000;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use base::time::{Span, Time};
-use log::{log, Level};
+use log::{Level, log};
 
 use crate::limits;
 

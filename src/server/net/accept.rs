@@ -237,7 +237,7 @@ mod tests {
     use std::net::TcpStream as StdStream;
 
     use super::*;
-    use crate::net::listen::{listen, ListenAt};
+    use crate::net::listen::{ListenAt, listen};
 
     #[test]
     fn per_connection_errors_are_distinguished_from_resource_errors() {

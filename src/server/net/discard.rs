@@ -3,7 +3,7 @@
 //! Closing a socket with unread input resets the connection. The client's write then fails before it reads the reply,
 //! and a proxy takes the node for dead. So a port shuts down its sending side, and reads on until the client closes.
 
-use super::stream::{read_once, Received, Stream};
+use super::stream::{Received, Stream, read_once};
 use crate::limits;
 
 /// The bytes that one connection may still send. Its owner also keeps a deadline.

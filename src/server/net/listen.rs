@@ -128,7 +128,9 @@ fn listen_at(at: &Endpoint) -> Result<Listeners, StartError> {
     match (bound.addresses().is_empty(), absent) {
         (true, Some(text)) => refused(
             exit::TRY_AGAIN,
-            format!("{text}: this machine does not have that address now; --listen-client and --listen-peer can name others"),
+            format!(
+                "{text}: this machine does not have that address now; --listen-client and --listen-peer can name others"
+            ),
         ),
         (_, absent) => {
             absent.into_iter().for_each(|text| info!("{text}"));

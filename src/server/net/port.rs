@@ -1,7 +1,7 @@
 //! The table of a node's ports.
 
-use front::redis::Mode;
 use front::Protocol;
+use front::redis::Mode;
 
 /// The kind of port on which a connection was accepted, or to which it was dialled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,7 +43,9 @@ const RESP: PortProtocol =
     PortProtocol::Text { refusal: Some("-ERR this port needs TLS: use rediss:// or redis-cli --tls\r\n") };
 
 const HTTP: PortProtocol = PortProtocol::Text {
-    refusal: Some("HTTP/1.1 400 Bad Request\r\nContent-Length: 34\r\nConnection: close\r\n\r\nthis port needs TLS: use https://\n"),
+    refusal: Some(
+        "HTTP/1.1 400 Bad Request\r\nContent-Length: 34\r\nConnection: close\r\n\r\nthis port needs TLS: use https://\n",
+    ),
 };
 
 impl PortProtocol {

@@ -2,8 +2,8 @@
 
 use std::fmt::Display;
 use std::io::Write as _;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use base::time::Time;
 use log::warn;
@@ -92,7 +92,9 @@ impl Cause {
                 "too many connections are open; raise the limit of open files (`ulimit -n`, LimitNOFILE= in a systemd unit) or \
                  `client-bytes`, whichever is reached, or look for clients that leak connections"
             }
-            (Cause::Address, _) => "its address has reached the connection limit; check that host, or raise `clients-per-address`",
+            (Cause::Address, _) => {
+                "its address has reached the connection limit; check that host, or raise `clients-per-address`"
+            }
             (Cause::Http, Port::Peers) => {
                 "it sent HTTP; /metrics, /livez, /readyz and /status are at the admin port (`listen-admin`). If it is \
                  a member of etcd, it cannot share a cluster with raftkv: a move is complete only when all members run raftkv"
@@ -101,11 +103,21 @@ impl Cause {
                 "it sent HTTP; /metrics, /livez, /readyz and /status are at the admin port (`listen-admin`), and etcd clients need \
                  `listen-etcd`"
             }
-            (Cause::OtherProtocol, Port::Etcd) => "it sent neither gRPC, HTTP nor raftkv's protocol; check what else uses this port",
-            (Cause::OtherProtocol, Port::Metrics) => "it did not send HTTP; this port has only metrics and health pages",
-            (Cause::OtherProtocol, Port::EtcdHttp) => "it did not send HTTP; other clients need one of --listen-client-urls",
-            (Cause::Tls, Port::Etcd | Port::EtcdHttp | Port::Metrics) => "it used TLS, but this address has none; use http://, or give the address a certificate",
-            (Cause::Tls, _) => "it used TLS, but this port has none; give this node a certificate, or turn TLS off at the other end",
+            (Cause::OtherProtocol, Port::Etcd) => {
+                "it sent neither gRPC, HTTP nor raftkv's protocol; check what else uses this port"
+            }
+            (Cause::OtherProtocol, Port::Metrics) => {
+                "it did not send HTTP; this port has only metrics and health pages"
+            }
+            (Cause::OtherProtocol, Port::EtcdHttp) => {
+                "it did not send HTTP; other clients need one of --listen-client-urls"
+            }
+            (Cause::Tls, Port::Etcd | Port::EtcdHttp | Port::Metrics) => {
+                "it used TLS, but this address has none; use http://, or give the address a certificate"
+            }
+            (Cause::Tls, _) => {
+                "it used TLS, but this port has none; give this node a certificate, or turn TLS off at the other end"
+            }
             (Cause::Plain, Port::Peers) => {
                 "it did not use TLS; under etcd's flags, it needs peer certificates and this member's https:// URL \
                  (`etcdctl member update`), and otherwise all nodes need `tls = prefer` before one has `require`"
@@ -121,7 +133,9 @@ impl Cause {
             (Cause::OtherProtocol, _) => {
                 "it did not use raftkv's protocol; look for a client of another service, or a health check that sends data"
             }
-            (Cause::OtherPort, Port::Clients) => "it is a node looking for a peer; entries in `peers` are ID=CLIENT/PEER, in this order",
+            (Cause::OtherPort, Port::Clients) => {
+                "it is a node looking for a peer; entries in `peers` are ID=CLIENT/PEER, in this order"
+            }
             (Cause::OtherPort, _) => "it is a client; clients use the other port, `listen-client`",
         }
     }

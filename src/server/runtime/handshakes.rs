@@ -28,7 +28,7 @@ use crate::net::stream::{Remote, Stream};
 use crate::net::timeout::timeout;
 use crate::net::tls::{self, Mode};
 use crate::runtime::connections::sources::Sources;
-use crate::runtime::plumbing::threads::{spawn, Place};
+use crate::runtime::plumbing::threads::{Place, spawn};
 use crate::runtime::shared::process::Process;
 use crate::{limits, system};
 

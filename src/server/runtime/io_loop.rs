@@ -6,8 +6,8 @@ mod newcomers;
 mod threads;
 
 use std::io;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use base::limits::memory::Budgets;
@@ -31,7 +31,7 @@ use crate::runtime::shared::live::Copied;
 use crate::{limits, system};
 use host::{Finished, IoHost};
 use newcomers::{Newcomer, Source};
-pub(super) use threads::{spawn_all, IoThreads};
+pub(super) use threads::{IoThreads, spawn_all};
 
 pub(super) struct IoLoop {
     place: Place<Poll>,

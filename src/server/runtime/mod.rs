@@ -63,14 +63,14 @@ use base::time::Span;
 use engine::limits;
 use engine::node::snapshot_worker::{SnapshotOptions, SnapshotWorker};
 use engine::node::startup::Storage;
-use engine::replica::readiness::Outset;
 pub use engine::replica::ReadsBy;
 use engine::replica::Replica;
+use engine::replica::readiness::Outset;
 pub use front::etcd::API_VERSION as ETCD_VERSION;
 use log::{info, warn};
 use protocol::reply::NodeStatus;
-pub use s3::witness::Access as WitnessAccess;
 pub use s3::InstanceRole;
+pub use s3::witness::Access as WitnessAccess;
 use storage::snapshot::Taker;
 
 pub use self::witness::close_epochs;
@@ -327,7 +327,7 @@ fn cannot_start(error: io::Error) -> StartError {
 /// Enables the deliberate bug that `RAFTKV_SABOTAGE` names, to check that tests detect it. Debug builds only.
 #[cfg(debug_assertions)]
 fn arm_sabotage() {
-    use base::sabotage::{arm_everywhere, Bug};
+    use base::sabotage::{Bug, arm_everywhere};
     let name = std::env::var("RAFTKV_SABOTAGE").unwrap_or_default();
     if let Some(bug) = Bug::named(&name) {
         arm_everywhere(bug);

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
-use std::sync::{mpsc, Arc};
+use std::sync::{Arc, mpsc};
 
 use base::mailbox::{Receiver, Sender, ThreadPark};
 use base::time::{Span, Time};
@@ -12,7 +12,7 @@ use engine::node::dial::Attempt;
 use engine::node::links::Target;
 use protocol::NodeId;
 
-use crate::runtime::plumbing::threads::{spawn, Place};
+use crate::runtime::plumbing::threads::{Place, spawn};
 use crate::{limits, system};
 
 /// The reason for a name lookup.

@@ -12,8 +12,8 @@ use engine::replica::Published;
 use engine::service::{Caller, Identity, RequestLogs, Verification};
 use front::NewPassword;
 use kv::Users;
-use protocol::password::PasswordHash;
 use protocol::UserId;
+use protocol::password::PasswordHash;
 use ring::hmac;
 
 use super::memory;
@@ -234,12 +234,12 @@ impl Queue {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::mpsc::{channel, Receiver};
+    use std::sync::mpsc::{Receiver, channel};
 
     use kv::Store;
+    use protocol::Index;
     use protocol::command::Command;
     use protocol::users::{UserAction, UserChange};
-    use protocol::Index;
 
     use super::*;
 

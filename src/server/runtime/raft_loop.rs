@@ -7,7 +7,7 @@ mod snapshots;
 
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{mpsc, Arc};
+use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use base::mailbox::{Batch, Receiver, Sender};
@@ -37,7 +37,7 @@ use crate::net::sockets::WAKER;
 use crate::runtime::connections::peers::Peers;
 use crate::runtime::lifecycle::stop::report_missing_copy;
 use crate::runtime::plumbing::errands::Inbox;
-use crate::runtime::plumbing::threads::{spawn, Place, Running};
+use crate::runtime::plumbing::threads::{Place, Running, spawn};
 use crate::runtime::shared::gauges::PeerGauges;
 use crate::runtime::shared::live::Copied;
 use crate::runtime::shared::process::Process;

@@ -22,7 +22,7 @@ use storage::wal::{Preparer, Wal, WalError, WriteStats, Writes};
 
 use crate::background::{Background, Task};
 use crate::logging::throttle::EventThrottle;
-use crate::runtime::plumbing::threads::{spawn, Place, Running};
+use crate::runtime::plumbing::threads::{Place, Running, spawn};
 use crate::runtime::shared::log_rate::LogRate;
 use crate::runtime::shared::process::Process;
 use crate::{limits, logging, system};

@@ -19,14 +19,14 @@ use std::path::Path;
 
 use base::disk::{Disk, File};
 use base::limits;
-use kv::snapshot::{Damaged, Decoder, Footer, Header, NewerFormat, Piece, Reason};
 use kv::Stamps;
+use kv::snapshot::{Damaged, Decoder, Footer, Header, NewerFormat, Piece, Reason};
 use protocol::{ClusterId, Entry, EntryHeader, EntryKind, Position};
 use ring::digest::{Context as Hasher, SHA256, SHA256_OUTPUT_LEN};
 
+use super::SnapshotError;
 use super::error::READ;
 use super::restore::position_in;
-use super::SnapshotError;
 
 const PRELUDE_MAGIC: &[u8; 8] = b"RKVSNAP+";
 const PRELUDE_BYTES: usize = PRELUDE_MAGIC.len() + 2 * size_of::<u64>();

@@ -6,7 +6,7 @@ use kv::snapshot::Piece;
 use protocol::Index;
 
 use super::reader::SnapshotReader;
-use super::{unless_gone, Kept, Progress, SnapshotError, Snapshots, Summary};
+use super::{Kept, Progress, SnapshotError, Snapshots, Summary, unless_gone};
 
 /// A snapshot that is being read back, so that it may become the only one.
 #[derive(Debug)]

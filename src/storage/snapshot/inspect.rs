@@ -6,10 +6,10 @@ use std::path::Path;
 
 use base::disk::Disk;
 use kv::snapshot::Header;
+use protocol::LogTime;
 use protocol::pair::Witness;
 use protocol::timeline::STAMPS_LEVEL;
-use protocol::LogTime;
-use serde_json::{json, Value};
+use serde_json::{Value, json};
 
 use super::backup_file::{self, Verified};
 use super::reader::SnapshotReader;

@@ -4,9 +4,9 @@ use std::path::Path;
 
 use base::disk::Disk;
 use kv::snapshot::{Header, Piece, Reason};
-use kv::{expiry_bytes, Builder, Restored, StampRecord, Stamps, REMOVAL_BYTES};
-use protocol::transaction::Expiry;
+use kv::{Builder, REMOVAL_BYTES, Restored, StampRecord, Stamps, expiry_bytes};
 use protocol::Index;
+use protocol::transaction::Expiry;
 
 use super::reader::SnapshotReader;
 use super::{SnapshotError, Snapshots};

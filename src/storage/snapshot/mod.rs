@@ -40,26 +40,26 @@ use std::sync::{Arc, Weak};
 use base::disk::{Disk, File};
 use base::limits::memory::Budgets;
 use kv::snapshot::Header;
-use kv::{provisional, Restored};
+use kv::{Restored, provisional};
 use protocol::{ClusterId, Index, Position};
 
 use crate::limits;
 use crate::unlinked::Unlinked;
 use reader::SnapshotReader;
 
-pub use backup_file::{prelude, read_stream, LogTail, Trailer};
+pub use backup_file::{LogTail, Trailer, prelude, read_stream};
 pub use error::SnapshotError;
 pub use fallback::ReadBack;
 pub use foreign::{
-    is_continuation, ForeignChange, ForeignKey, ForeignOutline, ForeignState, ForeignVersion, ForeignWriter,
+    ForeignChange, ForeignKey, ForeignOutline, ForeignState, ForeignVersion, ForeignWriter, is_continuation,
 };
-pub use inspect::{inspect, verify, verify_stream, witness_json, witness_name, Report};
-pub use loader::{in_turn, RunBoth, SnapshotLoader};
-pub use offline::{keep_only, load, load_within, newest_damaged, restored_member, write, write_into, Loaded, Newest};
+pub use inspect::{Report, inspect, verify, verify_stream, witness_json, witness_name};
+pub use loader::{RunBoth, SnapshotLoader, in_turn};
+pub use offline::{Loaded, Newest, keep_only, load, load_within, newest_damaged, restored_member, write, write_into};
 pub use past::{Past, Rewound};
 pub use receiver::{Offer, SnapshotReceiver};
 pub use restore::position_in;
-pub use restore::{is_restore_point, Backup, Jump, RestorePoint};
+pub use restore::{Backup, Jump, RestorePoint, is_restore_point};
 pub use safety_copy::{find_safety_copy, last_copied};
 pub use sender::{Checked, Rechecks, SnapshotSender};
 pub use verifier::{DownloadVerifier, StreamVerifier};
@@ -228,7 +228,9 @@ impl Snapshots {
         let restored =
             begin()?.run_within(self.budgets.store_max(), Some(survey), self.run_both)?.ok_or_else(too_large)?;
         base::mark!("snapshot: loaded without its history");
-        log::warn!("the history in the snapshot at index {index} does not fit into memory: this node asks the leader to compact it");
+        log::warn!(
+            "the history in the snapshot at index {index} does not fit into memory: this node asks the leader to compact it"
+        );
         Ok(restored)
     }
 

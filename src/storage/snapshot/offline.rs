@@ -11,7 +11,7 @@ use protocol::{ClusterId, Index};
 use super::blocking_writer::BlockingWriter;
 use super::loader::in_turn;
 use super::output::Output;
-use super::{is_restore_point, Backup, SnapshotError, SnapshotLoader, SnapshotReader, Summary, DAMAGED, PREFIX};
+use super::{Backup, DAMAGED, PREFIX, SnapshotError, SnapshotLoader, SnapshotReader, Summary, is_restore_point};
 
 /// The result of searching a directory for its newest intact snapshot.
 #[derive(Debug, Default)]

@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use kv::snapshot::{fold, Header, Piece};
-use kv::{upper_bound, Found, Item, KeyChange, Session, StampRecord, Stamps, Versioned};
+use kv::snapshot::{Header, Piece, fold};
+use kv::{Found, Item, KeyChange, Session, StampRecord, Stamps, Versioned, upper_bound};
 use protocol::timeline::RevisionAt;
 use protocol::transaction::Expiry;
 use protocol::watch::Happened;
@@ -104,7 +104,7 @@ impl Backup {
                     }
                 }
                 Piece::Sessions(_) | Piece::End(_) => {
-                    return visit(&changed_since(&earlier).collect::<Vec<_>>()).map(drop)
+                    return visit(&changed_since(&earlier).collect::<Vec<_>>()).map(drop);
                 }
                 _ => {}
             }
@@ -119,7 +119,7 @@ impl Backup {
             match reader.next()? {
                 Piece::Sessions(block) => sessions.extend(block),
                 Piece::End(_) => {
-                    return self.rewind_with(revision, (&self.header, self.past.stamps.offset()), sessions.iter(), path)
+                    return self.rewind_with(revision, (&self.header, self.past.stamps.offset()), sessions.iter(), path);
                 }
                 _ => {}
             }

@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 
 use base::disk::{Disk, File};
-use kv::snapshot::{Damaged, Decoder, Header, Piece, Reason, FOOTER_BYTES};
 use kv::Stamps;
+use kv::snapshot::{Damaged, Decoder, FOOTER_BYTES, Header, Piece, Reason};
 
 use super::error::READ;
 use super::{SnapshotError, Summary};

@@ -4,15 +4,15 @@ use std::mem;
 use std::path::{Path, PathBuf};
 
 use base::disk::{Disk, File};
-use kv::snapshot::{Damaged, Piece};
 use kv::Restored;
+use kv::snapshot::{Damaged, Piece};
 use protocol::configuration::Configuration;
 use protocol::{Chain, ClusterId, EntryId};
 
 use super::loader::PartialState;
 use super::reader::SnapshotReader;
 use super::verifier::StreamVerifier;
-use super::{Progress, SnapshotError, Snapshots, Summary, PREFIX, RECEIVING};
+use super::{PREFIX, Progress, RECEIVING, SnapshotError, Snapshots, Summary};
 use crate::limits;
 
 /// How many more bytes a key takes in memory than in a snapshot file, rounded up.

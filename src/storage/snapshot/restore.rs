@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use base::disk::Disk;
-use kv::snapshot::{fold, Damaged, Header, Piece, Reason};
-use kv::{provisional, Restored, Store};
+use kv::snapshot::{Damaged, Header, Piece, Reason, fold};
+use kv::{Restored, Store, provisional};
 use protocol::configuration::Configuration;
 use protocol::format::{ClusterIdentity, Member};
 use protocol::member_list::BackupMark;
@@ -20,7 +20,7 @@ use super::backup_file::{self, Part, Verified};
 use super::blocking_writer::BlockingWriter;
 use super::loader::PartialState;
 use super::reader::SnapshotReader;
-use super::{offline, LogTail, Past, SnapshotError, Summary, Taker, PREFIX};
+use super::{LogTail, PREFIX, Past, SnapshotError, Summary, Taker, offline};
 use crate::limits;
 
 /// A fully verified snapshot file of any cluster.
@@ -76,11 +76,7 @@ impl RestorePoint {
     /// The feature level that a new cluster needs for a state of this level. It has no witness, and that level changes
     /// nothing in the state.
     pub fn level(of_state: u32) -> u32 {
-        if of_state == WITNESS_LEVEL {
-            WITNESS_LEVEL - 1
-        } else {
-            of_state
-        }
+        if of_state == WITNESS_LEVEL { WITNESS_LEVEL - 1 } else { of_state }
     }
 
     /// Like [`Backup::write`] for a new cluster, but from a state in memory, so that the disk needs space for only one

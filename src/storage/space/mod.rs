@@ -24,7 +24,7 @@ use protocol::message::Capacity;
 
 use crate::limits;
 use plan::Volume;
-pub use plan::{default_segment_bytes, Plan, Sizes, Usage};
+pub use plan::{Plan, Sizes, Usage, default_segment_bytes};
 
 const LOG_RESERVE: &str = "reserve-log";
 const SNAPSHOT_RESERVE: &str = "reserve-snapshots";

@@ -40,7 +40,7 @@ use protocol::{Chain, EntryId, Index, Position, Term};
 
 use super::record::{FilePosition, Owner};
 use super::tip::Tip;
-use super::{segment, Meta, WalError};
+use super::{Meta, WalError, segment};
 
 pub(super) const NAME: &str = "log-end.mark";
 const MAGIC: u64 = u64::from_le_bytes(*b"RKVEND\r\n");
@@ -133,11 +133,7 @@ impl Reach {
         let Some(EndMark { commit, term, .. }) = self.mark else { return Commit::default() };
         let is_compacted = commit.entry.index < tip.base.id.index;
         let is_in_log = is_compacted || tip.term_at(commit.entry.index) == Some(commit.entry.term);
-        if is_in_log && term <= meta.hard_state.term {
-            commit
-        } else {
-            Commit::default()
-        }
+        if is_in_log && term <= meta.hard_state.term { commit } else { Commit::default() }
     }
 
     pub(super) fn newest(&self) -> Option<EntryId> {
@@ -153,7 +149,7 @@ impl EndMark {
         let file = match disk.open_to_read(path).and_then(read) {
             Ok(file) => file,
             Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::UnexpectedEof) => {
-                return Ok(None)
+                return Ok(None);
             }
             Err(error) if disk::is_unreadable(&error) => return Ok(None),
             Err(error) => return Err(WalError::io("read", path)(error)),

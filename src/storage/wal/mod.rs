@@ -353,7 +353,7 @@ impl Wal {
             (Some(_), _) => self.group.add_base(base),
             (None, Some(_)) => self.beginning = Some(base),
             (None, None) => {
-                return Err(WalError::impossible("the log was restarted before the cluster identity was set"))
+                return Err(WalError::impossible("the log was restarted before the cluster identity was set"));
             }
         }
         Ok(())

@@ -13,7 +13,7 @@ use super::meta::MetaFiles;
 use super::reader::View;
 use super::record::Owner;
 use super::salvage::{Missing, Salvage};
-use super::{live_copy, owner, recovery, LogReader, Meta, ReadResult, WalError};
+use super::{LogReader, Meta, ReadResult, WalError, live_copy, owner, recovery};
 
 /// How many bytes of entries are read at once.
 const READ_BYTES: usize = 4 * 1024 * 1024;

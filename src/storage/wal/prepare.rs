@@ -9,12 +9,12 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
-use base::disk::{Disk, File, Pages, Standbys, PAGE_BYTES};
+use base::disk::{Disk, File, PAGE_BYTES, Pages, Standbys};
 use base::random::SplitMix64;
 
-use super::record::{Owner, SegmentHeader, BATCH_BYTES, RECORDS_AT};
+use super::record::{BATCH_BYTES, Owner, RECORDS_AT, SegmentHeader};
 use super::recycle::Recycler;
-use super::segment::{self, Active, Segment, Unfinished, SYNC_NEW};
+use super::segment::{self, Active, SYNC_NEW, Segment, Unfinished};
 use super::{Options, WalError, Writes};
 use crate::limits;
 use crate::unlinked::Unlinked;

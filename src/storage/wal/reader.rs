@@ -9,10 +9,10 @@ use std::sync::{Arc, RwLock};
 use bytes::Bytes;
 use protocol::{Chain, Entry, EntryHeader, EntryId, Index, Position};
 
+use super::WalError;
 use super::index::Mark;
 use super::record::{self, NotARecord, Record};
 use super::segment::Segment;
-use super::WalError;
 
 /// Reads old entries, from any thread (C-9).
 #[derive(Clone, Debug)]
@@ -253,8 +253,8 @@ impl LogReader {
         previous_chain: Option<Chain>,
     ) -> Result<ReadResult, WalError> {
         let last = Index(self.view.last.load(Ordering::Acquire)); // pairs with `publish`
-                                                                  // Read the header before the base: if the entry is already gone, the
-                                                                  // base read afterwards covers it.
+        // Read the header before the base: if the entry is already gone, the
+        // base read afterwards covers it.
         let before = self.view.header(from.previous());
         let base = self.view.base();
         if from <= base.id.index {

@@ -19,10 +19,10 @@ use protocol::{Entry, EntryHeader, EntryKind, Index, Position};
 
 use super::end_mark::Reach;
 use super::reader::View;
-use super::record::{self, Batch, FilePosition, Owner, Record, RECORDS_AT};
+use super::record::{self, Batch, FilePosition, Owner, RECORDS_AT, Record};
 use super::segment::{self, Segment};
 use super::tip::Tip;
-use super::{WalError, PAGE_BYTES};
+use super::{PAGE_BYTES, WalError};
 
 /// The result of replaying the segments.
 #[derive(Debug)]

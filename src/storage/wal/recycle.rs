@@ -14,8 +14,8 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use base::disk::{self, Disk, File};
 
-use super::segment::Segment;
 use super::WalError;
+use super::segment::Segment;
 use crate::unlinked::Unlinked;
 
 pub(super) const SPARE_PREFIX: &str = "log-spare-";
@@ -50,11 +50,7 @@ struct Files {
 
 impl Files {
     fn spares_max(&self) -> usize {
-        if self.is_reuse_slow {
-            0
-        } else {
-            self.spares_allowed.unwrap_or(usize::MAX).min(self.demand + 1)
-        }
+        if self.is_reuse_slow { 0 } else { self.spares_allowed.unwrap_or(usize::MAX).min(self.demand + 1) }
     }
 }
 

@@ -11,7 +11,7 @@ use protocol::configuration::Configuration;
 use protocol::{Entry, EntryHeader, EntryId, EntryKind, Index, Position};
 
 use super::end_mark::{EndMark, Reach};
-use super::record::{self, Owner, Record, RECORDS_AT};
+use super::record::{self, Owner, RECORDS_AT, Record};
 use super::segment::{self, Segment};
 use super::{Meta, WalError};
 

@@ -9,7 +9,7 @@ use protocol::{Chain, Entry, EntryId, Index, Position};
 
 use super::prepare::Preparer;
 use super::reader::View;
-use super::record::{self, Batch, FilePosition, BASE_BYTES, BATCH_BYTES};
+use super::record::{self, BASE_BYTES, BATCH_BYTES, Batch, FilePosition};
 use super::segment::{Active, Segment};
 use super::tip::Tip;
 use super::{WalError, Writes};
@@ -133,11 +133,7 @@ impl Writer {
     }
 
     pub(super) fn writes(&self) -> Writes {
-        if self.active.file.is_direct() {
-            Writes::Direct
-        } else {
-            Writes::Cached
-        }
+        if self.active.file.is_direct() { Writes::Direct } else { Writes::Cached }
     }
 
     pub(super) fn unconfirmed(&self) -> bool {

@@ -5,7 +5,7 @@ use base::time::Span;
 use super::digest::OWN_NAMES;
 use super::members::{Change, Topology};
 use super::world::{Bounds, Budget, Model, World};
-use super::{holds, starts, QUIET};
+use super::{QUIET, holds, starts};
 
 /// Node 0 leads, and its first entry is committed on the `reachable` nodes. The other nodes do not have it.
 fn led(model: &mut Model, topology: Topology, reachable: &[usize]) -> World {

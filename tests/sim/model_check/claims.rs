@@ -93,7 +93,7 @@ fn no_claim_wins_a_ticket_that_was_used_for_a_time_alone_c389() {
 #[test]
 #[cfg(debug_assertions)]
 fn sabotage_claims_that_skip_a_step_are_found() {
-    use base::sabotage::{arm, Bug};
+    use base::sabotage::{Bug, arm};
 
     for (bug, checks_condition) in
         [(Bug::ClaimWithoutRefusal, false), (Bug::MarkerUnread, true), (Bug::MarkerReadFirst, true)]

@@ -6,15 +6,15 @@
 
 use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hasher};
-use std::panic::{catch_unwind, AssertUnwindSafe};
+use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use base::time::Time;
 use protocol::message::{Envelope, Message};
 use protocol::{Chain, Entry, EntryId};
 use raft::Role;
 
-use super::digest::{digest, fold, text, Digest, Names, Reading, OWN_NAMES};
-use super::letters::{MessageId, MessageSet, MESSAGES_MAX};
+use super::digest::{Digest, Names, OWN_NAMES, Reading, digest, fold, text};
+use super::letters::{MESSAGES_MAX, MessageId, MessageSet};
 use super::members::{Change, Topology};
 use super::node::{Node, Step};
 

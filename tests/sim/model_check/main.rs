@@ -32,10 +32,10 @@ mod world;
 
 use base::time::Span;
 
-use digest::{Names, NOTICE, OWN_NAMES};
-use explore::{explore, Explored, Violation};
+use digest::{NOTICE, Names, OWN_NAMES};
+use explore::{Explored, Violation, explore};
 use members::Topology;
-use world::{Bounds, Budget, Model, World, ANY};
+use world::{ANY, Bounds, Budget, Model, World};
 
 /// Maximum number of states in one search. That many states take about 5 GB of memory.
 const STATES_MAX: usize = 15_000_000;
@@ -160,7 +160,7 @@ fn the_initial_state_is_as_intended() {
 /// Checks that the model checker finds planted bugs.
 #[cfg(debug_assertions)]
 mod sabotage {
-    use base::sabotage::{arm, Bug};
+    use base::sabotage::{Bug, arm};
 
     use super::*;
 

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use engine::replica::{changed, MemberChange};
+use engine::replica::{MemberChange, changed};
 use protocol::configuration::Configuration;
 use protocol::format::{ClusterIdentity, Member};
 use protocol::message::{Envelope, Message};
-use protocol::pair::{Witness, WITNESS_LEVEL};
+use protocol::pair::{WITNESS_LEVEL, Witness};
 use protocol::{ClusterId, Entry, EntryKind, Incarnation, Index, NodeId};
 
 use super::node::Node;

@@ -12,7 +12,7 @@ use raft::{
 };
 
 use super::digest::{ELECTION_TIMEOUT, HEARTBEAT, LONG, NOTICE};
-use super::members::{configurations, Change, Topology};
+use super::members::{Change, Topology, configurations};
 
 /// An event at a node other than the arrival of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

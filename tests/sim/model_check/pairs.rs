@@ -6,7 +6,7 @@
 use super::members::{Change, Topology};
 use super::node::Step;
 use super::world::{Bounds, Budget, Event, Model, World};
-use super::{holds, starts, QUIET};
+use super::{QUIET, holds, starts};
 
 const BOTH: &[usize] = &[0, 1];
 /// Bounds with no commands and with instant disk writes.

@@ -5,7 +5,7 @@ use protocol::message::{Envelope, Message};
 use super::letters::{MessageId, MessageSet};
 use super::members::Change;
 use super::node::Step;
-use super::world::{Budget, Event, Model, World, ANY};
+use super::world::{ANY, Budget, Event, Model, World};
 
 /// Elects `leader` with the votes of the `reachable` nodes, without contacting the others. Drops all messages in flight except the new
 /// leader's first appends.

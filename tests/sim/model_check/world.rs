@@ -4,14 +4,14 @@ use std::fmt;
 
 use base::time::{Span, Time};
 use engine::replica::{BucketAnswer, BucketObject, EpochState, Holder, Inspection};
+use protocol::EntryId;
 use protocol::message::{Envelope, Message};
 use protocol::pair::Ticket;
-use protocol::EntryId;
 
-use super::digest::{fold, Digest, Names, LONG, OWN_NAMES};
+use super::digest::{Digest, LONG, Names, OWN_NAMES, fold};
 use super::known::{Held, Interner, Known, Map, NodeInput, Outcome};
 use super::letters::{MessageId, MessageSet};
-use super::members::{Topology, DISKS_MAX};
+use super::members::{DISKS_MAX, Topology};
 use super::node::{Disk, Node, Setting, Step};
 
 /// An unlimited budget.

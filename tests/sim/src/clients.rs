@@ -7,11 +7,11 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use client::machine::{
     Action, ConnectionId, EndpointId, Input, Kind, Machine, Number, OperationResult, Settings, Span, Time, Token,
 };
-use kv::{limits, Fate};
+use kv::{Fate, limits};
 use protocol::command::Command;
 use protocol::reply::{Effect, Reason, Reply, ReplyBody, ReplyHeader, Status};
 use protocol::request::{Request, RequestHeader};
-use protocol::{split, RequestId, SessionId};
+use protocol::{RequestId, SessionId, split};
 
 use crate::ballast::Ballast;
 use crate::connections::FRAME_BYTES_MAX;
@@ -20,9 +20,9 @@ use crate::ends::Leases;
 use crate::historian::Historian;
 use crate::linearizability::history::Action as Asked;
 use crate::node::client_address;
-use crate::operation::{check_fate, check_write, Ask, IndeterminateWrite, Operation};
-use crate::oracle::{violated, Oracle};
-use crate::profile::{Profile, KEEP_ALIVE_WAIT};
+use crate::operation::{Ask, IndeterminateWrite, Operation, check_fate, check_write};
+use crate::oracle::{Oracle, violated};
+use crate::profile::{KEEP_ALIVE_WAIT, Profile};
 use crate::random::Random;
 use crate::tenant::Tenant;
 use crate::watcher::Watcher;
@@ -556,7 +556,7 @@ impl Client {
                 let node = node_at(self.machine.address(endpoint));
                 match (reply.header.status, &operation.ask) {
                     (Status::Ok | Status::Created, _) => {
-                        return self.settle(operation, (node, endpoint), reply, oracle)
+                        return self.settle(operation, (node, endpoint), reply, oracle);
                     }
                     (Status::NotFound | Status::Exists | Status::ConditionFailed, Ask::Keys(_) | Ask::Encoded(_)) => {
                         return self.settle(operation, (node, endpoint), reply, oracle);

@@ -7,13 +7,13 @@ use base::pool::Pool;
 use base::time::Time;
 use engine::replica::{Completion, ConnectionId, Published, Request};
 use engine::service::{Caller, SizeLimits};
-use front::{etcd, Accepted, Protocol};
+use front::{Accepted, Protocol, etcd};
 use kv::Reader;
 use protocol::format::Hello;
-use protocol::{split, Kind};
-use support::memory::{unlimited, MemoryHost};
+use protocol::{Kind, split};
+use support::memory::{MemoryHost, unlimited};
 
-use crate::oracle::{violated, Oracle};
+use crate::oracle::{Oracle, violated};
 use crate::random::Random;
 
 /// The frame size limit of the real client.

@@ -17,8 +17,8 @@ use protocol::format::{Life, Member};
 use protocol::{ClusterId, Incarnation, Index, NodeId};
 use storage::wal;
 
-use crate::node::{open, Node, DATA};
-use crate::oracle::{violated, Memory};
+use crate::node::{DATA, Node, open};
+use crate::oracle::{Memory, violated};
 use crate::phases::Phase;
 use crate::world::{Event, World};
 

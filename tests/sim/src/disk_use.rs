@@ -10,7 +10,7 @@ use storage::snapshot::verify_stream;
 use storage::space::Sizes;
 use storage::wal::RECORDS_AT;
 
-use crate::node::{Node, DATA};
+use crate::node::{DATA, Node};
 use crate::oracle::violated;
 use crate::profile::Profile;
 use crate::world::World;

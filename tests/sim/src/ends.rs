@@ -7,7 +7,7 @@ use protocol::reply::{Reply, ReplyBody};
 use protocol::transaction::{Condition, Step, TransactionBuilder, TransactionResult, Ttl};
 use protocol::{Index, SessionId};
 
-use crate::oracle::{violated, Oracle};
+use crate::oracle::{Oracle, violated};
 use crate::profile::Profile;
 use crate::random::Random;
 

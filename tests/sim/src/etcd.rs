@@ -9,7 +9,7 @@ use support::grpc::{self, Frame, Message};
 
 use crate::connections::LocalClient;
 use crate::model::Model;
-use crate::oracle::{violated, Oracle};
+use crate::oracle::{Oracle, violated};
 use crate::random::Random;
 
 /// These keys sort after the keys of the native clients.

@@ -11,7 +11,7 @@ use base::time::Span;
 use engine::node::startup::Storage;
 use protocol::Index;
 
-use crate::node::{open, DATA};
+use crate::node::{DATA, open};
 use crate::oracle::violated;
 use crate::world::World;
 

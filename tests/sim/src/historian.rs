@@ -10,12 +10,12 @@ use protocol::reply::{Item, Page, Reason, Reply, ReplyBody, Status};
 use protocol::request::{Request, RequestHeader, Scan};
 use protocol::transaction::{Action, RangeRead, Step, StepResult, TransactionBuilder};
 use protocol::watch::Happened;
-use protocol::{split, Index, RequestId};
+use protocol::{Index, RequestId, split};
 
 use crate::clients::{ClientMode, Wire};
 use crate::connections::FRAME_BYTES_MAX;
 use crate::model::Model;
-use crate::oracle::{violated, Oracle};
+use crate::oracle::{Oracle, violated};
 use crate::profile::Profile;
 use crate::random::Random;
 

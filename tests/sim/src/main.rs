@@ -13,9 +13,9 @@ use clap::Parser;
 #[cfg(debug_assertions)]
 use raftkv_sim::hunt;
 use raftkv_sim::profile::Profile;
-use raftkv_sim::runs::{self, run, run_all, run_scheduled, Plan};
+use raftkv_sim::runs::{self, Plan, run, run_all, run_scheduled};
 use raftkv_sim::scenario::{self, Scenario};
-use raftkv_sim::{shrink, VERBOSE};
+use raftkv_sim::{VERBOSE, shrink};
 
 /// Simulates whole clusters in virtual time, injects faults and checks every answer.
 #[derive(Debug, Parser)]
@@ -143,11 +143,7 @@ fn main() -> ExitCode {
     gaps.iter().for_each(|gap| println!("SIM GAP {gap}"));
     // Repeat the failures last, because long output may be truncated to its tail.
     totals.failures.iter().for_each(|line| println!("{line}"));
-    if totals.failures.is_empty() && gaps.is_empty() {
-        ExitCode::SUCCESS
-    } else {
-        ExitCode::FAILURE
-    }
+    if totals.failures.is_empty() && gaps.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
 /// Maximum number of runs used to shrink one failure.

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kv::{limits, Executed, Fate, Outcome, Refusal, Reply};
+use kv::{Executed, Fate, Outcome, Refusal, Reply, limits};
 use protocol::command::{Command, Operation, SINGLE_WRITE_LEVEL};
 use protocol::configuration::Configuration;
 use protocol::entry::{Entry, EntryHeader, EntryKind};
@@ -142,7 +142,7 @@ impl Model {
                 });
             }
             Command::QueryOutcome { session, sequence } => {
-                return Reply::Fate(self.fate(session.0, sequence.0, header))
+                return Reply::Fate(self.fate(session.0, sequence.0, header));
             }
             Command::OpenSession | Command::OpenLease { .. } if self.sessions.len() == limits::SESSIONS_MAX => {
                 Outcome::SessionsFull

@@ -4,10 +4,10 @@ use std::collections::{BTreeSet, VecDeque};
 
 use base::time::Span;
 
-use crate::profile::{Profile, KEEP_ALIVE_WAIT};
+use crate::profile::{KEEP_ALIVE_WAIT, Profile};
 use crate::random::Random;
-use crate::schedule::{record, FaultAction, MemberOperation, ScheduledFault};
-use crate::world::{World, START};
+use crate::schedule::{FaultAction, MemberOperation, ScheduledFault, record};
+use crate::world::{START, World};
 
 /// Disk damage starts after this percentage of the fault phase.
 const DAMAGE_AFTER_PERCENT: u64 = 50;
@@ -296,7 +296,7 @@ impl Nemesis {
             Fault::Revert => FaultAction::Revert { after: Span::millis(self.random.between(20, 400)), seed },
             _ => match may.into_iter().find(|id| world.may_restore(*id)) {
                 Some(node) if self.random.chance(700) => {
-                    return Some(vec![(node, FaultAction::Restore { back_after })])
+                    return Some(vec![(node, FaultAction::Restore { back_after })]);
                 }
                 _ => FaultAction::BackUp { seed },
             },

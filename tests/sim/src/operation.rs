@@ -7,10 +7,10 @@ use protocol::reply::{Page, Reply, ReplyBody, Status, Versioned};
 use protocol::request::{ReadMode, Request, RequestHeader, Scan, ViewId};
 use protocol::{Index, RequestId};
 
-use crate::ends::{EncodedCommand, EXPIRING_PREFIX};
+use crate::ends::{EXPIRING_PREFIX, EncodedCommand};
 use crate::linearizability::history::Action;
 use crate::model::Stored;
-use crate::oracle::{violated, Oracle};
+use crate::oracle::{Oracle, violated};
 use crate::recorder;
 
 /// Keys per page. The number is small so that scans need many pages.

@@ -16,7 +16,7 @@ use crate::linearizability::history::Action;
 use crate::model::Model;
 use crate::node::listens_at;
 use crate::promises::persisted_up_to;
-use crate::recorder::{executed, Recorder};
+use crate::recorder::{Recorder, executed};
 
 /// Fails the run because an invariant is violated.
 #[track_caller]

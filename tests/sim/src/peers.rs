@@ -5,11 +5,11 @@ use engine::node::links::{Answered, Call, LinkAction, Stage};
 use engine::replica::{Control, Input, PeerMessage};
 use protocol::format::{Hello, HelloReply};
 use protocol::message::Envelope;
-use protocol::{split, Frame, Group, NodeId};
+use protocol::{Frame, Group, NodeId, split};
 
 use crate::connections::FRAME_BYTES_MAX;
 use crate::network::{ConnectionNumber, Delivery, Packet, Thread};
-use crate::node::{listens_at, Node, Process};
+use crate::node::{Node, Process, listens_at};
 use crate::world::World;
 
 /// An item in a raft thread's inbox. Items are processed in order of arrival.

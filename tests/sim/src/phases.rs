@@ -10,7 +10,7 @@ use protocol::NodeId;
 use crate::clients::ClientMode;
 use crate::node::Node;
 use crate::oracle::violated;
-use crate::runs::{Features, COMPLETED_MIN};
+use crate::runs::{COMPLETED_MIN, Features};
 use crate::world::{Event, ProcessEvent, World};
 
 /// Maximum extension of the fault phase for a run that has not reached its coverage targets.

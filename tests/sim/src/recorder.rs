@@ -1,10 +1,10 @@
 //! Records client requests and replies for the two linearizability checkers, which run at the end of a seed.
 
 use kv::{Executed, Outcome};
+use protocol::Entry;
 use protocol::command::{Command, Operation};
 use protocol::reply::{Reason, Reply, ReplyBody, Status, Versioned};
 use protocol::transaction::{self, CompareTarget, Comparison, StepResult, TransactionResult};
-use protocol::Entry;
 
 use crate::ballast;
 use crate::ends::EXPIRING_PREFIX;

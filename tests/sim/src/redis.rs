@@ -5,12 +5,12 @@
 use std::collections::VecDeque;
 
 use base::time::{Span, Time};
-use front::redis::Mode;
 use front::Protocol;
+use front::redis::Mode;
 use support::resp;
 
 use crate::connections::LocalClient;
-use crate::oracle::{violated, Oracle};
+use crate::oracle::{Oracle, violated};
 use crate::random::Random;
 
 /// These keys sort after the keys of the other clients.

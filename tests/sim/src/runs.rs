@@ -5,7 +5,7 @@ use std::any::Any;
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::fmt;
-use std::panic::{catch_unwind, set_hook, take_hook, AssertUnwindSafe};
+use std::panic::{AssertUnwindSafe, catch_unwind, set_hook, take_hook};
 use std::process::Command;
 use std::sync::{Once, OnceLock};
 use std::time::{Duration, Instant};
@@ -15,9 +15,9 @@ use base::time::Span;
 
 use crate::deployment;
 use crate::profile::Profile;
-use crate::schedule::{take_recorded, ScheduledFault};
+use crate::schedule::{ScheduledFault, take_recorded};
 use crate::trace::Trace;
-use crate::world::{World, WHERE};
+use crate::world::{WHERE, World};
 
 /// One in this many seeds is run twice, and both runs must have the same trace.
 const TWICE_EVERY: u64 = 50;

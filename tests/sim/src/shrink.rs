@@ -2,8 +2,8 @@
 //! invariant still fails (Zeller and Hildebrandt's ddmin, 2002).
 
 use crate::profile::Profile;
-use crate::runs::{run_scheduled, Summary};
-use crate::scenario::{numbers, set, Scenario};
+use crate::runs::{Summary, run_scheduled};
+use crate::scenario::{Scenario, numbers, set};
 use crate::schedule::ScheduledFault;
 
 /// The mild values to try for each profile parameter.

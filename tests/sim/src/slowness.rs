@@ -12,7 +12,7 @@ use crate::node::Node;
 use crate::oracle::violated;
 use crate::profile::Profile;
 use crate::random::Random;
-use crate::world::{Event, World, START};
+use crate::world::{Event, START, World};
 
 /// When the slowness begins. The cluster has formed by then.
 pub const BEGINS: Span = Span::secs(4);
@@ -124,11 +124,7 @@ impl Profile {
     }
 
     fn needs_with_election_max(&self) -> u64 {
-        if self.link_delay > Span::ZERO {
-            NEEDS_WITH_SPLIT_VOTES_MAX
-        } else {
-            NEEDS_WITH_ELECTION_MAX
-        }
+        if self.link_delay > Span::ZERO { NEEDS_WITH_SPLIT_VOTES_MAX } else { NEEDS_WITH_ELECTION_MAX }
     }
 
     /// The number of terms that may begin during the slowness.

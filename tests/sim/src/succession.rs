@@ -99,11 +99,7 @@ impl Trouble {
     }
 
     fn lasts_timeouts(self) -> u64 {
-        if self.follows_the_role() {
-            RECURRING_TIMEOUTS
-        } else {
-            STANDING_TIMEOUTS
-        }
+        if self.follows_the_role() { RECURRING_TIMEOUTS } else { STANDING_TIMEOUTS }
     }
 
     /// The number of terms that may begin. After a crash, votes may split.

@@ -8,7 +8,7 @@ use protocol::NodeId;
 use crate::damage::Out;
 use crate::oracle::violated;
 use crate::phases::Phase;
-use crate::world::{stepping, Event, World};
+use crate::world::{Event, World, stepping};
 
 impl World {
     /// Whether the host's supervisor starts the program.

@@ -12,11 +12,11 @@ use protocol::request::{ReadMode, Request, RequestHeader, Scan};
 use protocol::roles::AuthChange;
 use protocol::users::{Rights, UserAction, UserChange};
 use protocol::watch::{Events, Start, Watch};
-use protocol::{split, ClusterId, Kind, RequestId, UserId};
+use protocol::{ClusterId, Kind, RequestId, UserId, split};
 
 use crate::clients::{ClientMode, Wire};
 use crate::connections::FRAME_BYTES_MAX;
-use crate::oracle::{violated, Oracle};
+use crate::oracle::{Oracle, violated};
 use crate::profile::Profile;
 use crate::random::Random;
 

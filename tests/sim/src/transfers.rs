@@ -11,10 +11,10 @@ use engine::node::snapshot_worker::{SnapshotOptions, SnapshotWorker};
 use engine::node::space_keeper::SpaceKeeper;
 use engine::replica::{Enrolment, FetchSnapshot, Input, NotTaken, Published, TakeSnapshot};
 use kv::{Reader, Retired};
+use protocol::Index;
 use protocol::format::{Hello, HelloReply};
 use protocol::message::Capacity;
 use protocol::split;
-use protocol::Index;
 use storage::snapshot::{Snapshots, Taker};
 
 use crate::connections::FRAME_BYTES_MAX;

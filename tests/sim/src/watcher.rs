@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use client::machine::{ConnectionId, EndpointId, Time};
-use protocol::frame::{split, Frame};
+use protocol::frame::{Frame, split};
 use protocol::kind::Kind;
 use protocol::reply::{Reason, Reply, Status, Versioned};
 use protocol::request::{Request, RequestHeader};
@@ -15,7 +15,7 @@ use crate::clients::{ClientMode, Wire};
 use crate::connections::FRAME_BYTES_MAX;
 use crate::ends::EXPIRING_PREFIX;
 use crate::model::Model;
-use crate::oracle::{violated, Oracle};
+use crate::oracle::{Oracle, violated};
 use crate::profile::Profile;
 use crate::random::Random;
 

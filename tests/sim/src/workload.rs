@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::ends::{expiring_key, EXPIRING_PREFIX};
+use crate::ends::{EXPIRING_PREFIX, expiring_key};
 use crate::linearizability::history::{Action, Key, Value};
 use crate::operation::PAGE;
 use crate::profile::Profile;

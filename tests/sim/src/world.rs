@@ -5,20 +5,20 @@ use std::hash::Hash;
 
 use base::time::{Span, Time};
 use engine::replica::{Change, Effects, Input, MemberChange};
+use protocol::NodeId;
 use protocol::format::Member;
 use protocol::message::Capacity;
-use protocol::NodeId;
 
 use crate::clients::Client;
 use crate::deployment::{Deployer, Observed};
 use crate::drills::Drills;
 use crate::nemesis::Nemesis;
 use crate::network::{ConnectionNumber, Network, Packet, Thread};
-use crate::node::{self, moved, Node, Process};
+use crate::node::{self, Node, Process, moved};
 use crate::oracle::Oracle;
 use crate::pair::{Pair, PairEvent};
 use crate::peers::Arrived;
-use crate::phases::{Phase, COVERAGE_POLL_INTERVAL};
+use crate::phases::{COVERAGE_POLL_INTERVAL, Phase};
 use crate::profile::Profile;
 use crate::promises::Watch;
 use crate::queue::Queue;

@@ -1,6 +1,6 @@
 //! The number of tolerated failures that a steady report claims is true.
 
-use raftkv_sim::claims::{run, Case, Fault};
+use raftkv_sim::claims::{Case, Fault, run};
 use testkit::amount;
 
 fn with_hung_disk(seed: u64, nodes: u32, is_idle: bool) -> Case {
@@ -19,7 +19,7 @@ fn writes_go_on_after_as_many_failures_as_status_tolerates_c175() {
 #[test]
 #[cfg(debug_assertions)]
 fn a_claim_that_counts_on_a_hung_disk_is_refuted_c175() {
-    use base::sabotage::{arm, Bug};
+    use base::sabotage::{Bug, arm};
 
     for (bug, is_idle) in [(Bug::StallUnnoticed, false), (Bug::StallUnnoticed, true)] {
         arm(Some(bug));

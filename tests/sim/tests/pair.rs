@@ -1,7 +1,7 @@
 //! Runs the simulator with two voters and a witness.
 
 use raftkv_sim::profile::Profile;
-use raftkv_sim::runs::{run_all, Plan};
+use raftkv_sim::runs::{Plan, run_all};
 use testkit::amount;
 
 #[test]

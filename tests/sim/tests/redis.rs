@@ -3,14 +3,14 @@
 use base::account::Share;
 use base::time::Span;
 use engine::service::SizeLimits;
-use front::redis::Mode;
 use front::Protocol;
+use front::redis::Mode;
 use protocol::forward::ForwardResult;
 use protocol::reply::Reason;
 use protocol::{Index, LogTime};
 use support::cluster::MemoryCluster;
 use support::resp::{assert_replies, encode, packet};
-use support::rig::{replies, Rig, WALL_CLOCK_MS};
+use support::rig::{Rig, WALL_CLOCK_MS, replies};
 
 #[test]
 fn a_read_sees_the_writes_before_it_and_none_after_c65() {

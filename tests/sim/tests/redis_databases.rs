@@ -3,13 +3,13 @@
 use base::time::Span;
 use engine::limits::VIEW_IDLE_MS;
 use engine::replica::Input;
-use front::redis::Mode;
 use front::Protocol;
+use front::redis::Mode;
 use protocol::forward::ForwardResult;
 use protocol::reply::Reason;
 use support::cluster::{MemoryCluster, Socket};
 use support::resp::{assert_replies, packet};
-use support::rig::{replies, Rig};
+use support::rig::{Rig, replies};
 
 const REDIS: Protocol = Protocol::Redis(Mode::Plain);
 /// This many thousands of keys take three steps of a walk.

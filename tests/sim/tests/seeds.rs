@@ -3,7 +3,7 @@
 #[cfg(debug_assertions)]
 use base::time::Span;
 use raftkv_sim::profile::{self, Profile};
-use raftkv_sim::runs::{self, run_all, run_scheduled, Plan};
+use raftkv_sim::runs::{self, Plan, run_all, run_scheduled};
 use raftkv_sim::scenario::Scenario;
 use testkit::amount;
 

@@ -2,7 +2,7 @@
 
 use base::time::Span;
 use raftkv_sim::profile::Profile;
-use raftkv_sim::runs::{self, run_all, Plan};
+use raftkv_sim::runs::{self, Plan, run_all};
 use testkit::amount;
 
 /// Runs a cluster in which all nodes are slow. The simulator's election timeout is half a second.

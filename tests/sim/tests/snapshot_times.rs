@@ -2,7 +2,7 @@
 
 use base::time::Span;
 use raftkv_sim::profile::Profile;
-use raftkv_sim::snapshot_times::{record, time_with, Taken};
+use raftkv_sim::snapshot_times::{Taken, record, time_with};
 use testkit::amount;
 
 /// The bytes of entries that make a snapshot due. The state is much smaller, so it does not lengthen the period.

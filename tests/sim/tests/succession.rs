@@ -1,7 +1,7 @@
 //! Runs the simulator with a preferred leader and a lasting trouble.
 
 use raftkv_sim::profile::Profile;
-use raftkv_sim::runs::{run_all, Plan};
+use raftkv_sim::runs::{Plan, run_all};
 use raftkv_sim::succession::Trouble;
 use testkit::amount;
 

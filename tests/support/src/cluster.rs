@@ -14,14 +14,14 @@ use engine::replica::{
     self, ConnectionId, Effect, Effects, Input, PeerMessage, Recovered, Replica, ReplyTo, Request, SnapshotFile,
 };
 use engine::service::{Caller, RequestLogs};
-use front::{etcd, Accepted, Connections, Protocol, RateLimits, Settings};
+use front::{Accepted, Connections, Protocol, RateLimits, Settings, etcd};
 use kv::Store;
 use protocol::command::Command;
 use protocol::format::{ClusterIdentity, Member};
 use protocol::{ClusterId, Entry, Incarnation, LogTime, NodeId, UserId};
 use raft::Tuning;
 
-use crate::memory::{unlimited, MemoryHost, MemorySocket};
+use crate::memory::{MemoryHost, MemorySocket, unlimited};
 use crate::rig::WALL_CLOCK_MS;
 
 /// The contents of every snapshot file that a client saves.

@@ -11,14 +11,14 @@ use base::limits::memory::Budgets;
 use base::time::{Span, Time};
 use engine::replica::{ConnectionId, Published};
 use engine::service::{Caller, Identity, Login, Refusal, Tag, Verification};
-use front::{redis, BackupRead, Closed, Host, NewPassword, Queued, Received, Settings};
+use front::{BackupRead, Closed, Host, NewPassword, Queued, Received, Settings, redis};
 use health::Vitals;
+use protocol::NodeId;
 use protocol::members::Members;
-use protocol::password::{PasswordHash, BCRYPT_COSTS};
+use protocol::password::{BCRYPT_COSTS, PasswordHash};
 use protocol::reply::{NodeStatus, Reason};
 use protocol::request::LogLevel;
 use protocol::users::DEFAULT_NAME;
-use protocol::NodeId;
 
 /// The settings of a single io thread without memory limits and timeouts.
 pub fn unlimited(credits: u32) -> Settings {

@@ -12,13 +12,13 @@ use front::redis::{self, Mode};
 use front::{Accepted, Connections, Protocol, Settings};
 use kv::sessions::Origin;
 use kv::{Executed, Outcome, Reply, Store};
+use protocol::LogTime;
 use protocol::command::Command;
 use protocol::forward::{ForwardResult, Write};
 use protocol::history::HistoryAction;
 use protocol::reply::Reason;
-use protocol::LogTime;
 
-use crate::memory::{unlimited, MemoryHost};
+use crate::memory::{MemoryHost, unlimited};
 use crate::resp;
 
 /// A wall clock that is far from log time, which starts at 0.

@@ -4,13 +4,14 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use base::account::{Account, Capacity, Share, BYTES_MIN, PREPAID_BYTES, THREAD_BYTES};
+use base::account::{Account, BYTES_MIN, Capacity, PREPAID_BYTES, Share, THREAD_BYTES};
 use base::limits::STORED_VALUE_BYTES_MAX;
 use base::time::Span;
 use engine::service::Caller;
 use front::limits::CLIENT_SLOW_AFTER_MS;
 use front::redis::Mode;
 use front::{Protocol, Queued};
+use protocol::RequestId;
 use protocol::command::{Command, Operation};
 use protocol::format::Hello;
 use protocol::history::HistoryAction;
@@ -18,7 +19,6 @@ use protocol::reply::{Reason, Reply, ReplyBody, Status};
 use protocol::request::{ReadMode, Request, RequestHeader};
 use protocol::transaction::{Step, TransactionBuilder};
 use protocol::watch::Watch;
-use protocol::RequestId;
 use support::cluster::{MemoryCluster, Socket};
 use support::grpc::{self, Message};
 

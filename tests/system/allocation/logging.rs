@@ -5,7 +5,7 @@ use raftkv::logging::{self, Options, Sink};
 
 use super::counting::allocated;
 use crate::harness::again::in_own_process;
-use crate::harness::{wait_until, LONG};
+use crate::harness::{LONG, wait_until};
 
 #[test]
 fn a_short_line_allocates_nothing_on_the_calling_thread() {

@@ -13,8 +13,8 @@ use protocol::request::Request;
 use support::resp::Resp;
 use testkit::amount;
 
-use super::counting::{self, Calls, Counts, COUNTS, HOT};
-use crate::harness::{again, Cluster, Setup};
+use super::counting::{self, COUNTS, Calls, Counts, HOT};
+use crate::harness::{Cluster, Setup, again};
 
 /// Connections, and requests in flight on each.
 const CONNECTIONS: usize = 8;

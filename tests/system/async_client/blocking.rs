@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use client::{Error, Lease, Lock, Queue, Reason, Settings};
 
-use crate::harness::{wait_until, Cluster, LONG};
+use crate::harness::{Cluster, LONG, wait_until};
 
 const HOUR: Duration = Duration::from_secs(3600);
 

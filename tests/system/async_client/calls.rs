@@ -11,7 +11,7 @@ use client::{
 };
 
 use super::{all, connect, connect_with, count, polled_once, started, wait};
-use crate::harness::{wait_until, Cluster, Setup, LONG};
+use crate::harness::{Cluster, LONG, Setup, wait_until};
 
 const HOUR: Duration = Duration::from_secs(3600);
 

@@ -1,13 +1,13 @@
 //! Calls whose futures are dropped.
 
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use client::{Action, Command, Error, Operation, Request};
 
 use super::{connect, connect_with, count, started, wait};
-use crate::harness::{wait_until, Cluster, Proxy, Setup, LONG};
+use crate::harness::{Cluster, LONG, Proxy, Setup, wait_until};
 
 const HOUR: Duration = Duration::from_secs(3600);
 const DROPPED: &[u8] = b"dropped";

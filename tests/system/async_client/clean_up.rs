@@ -5,7 +5,7 @@ use std::time::Duration;
 use client::{Error, HistoryAction, Lease, Lock, Removal, Settings, Version};
 
 use super::{connect, connect_with, count, started, wait, within};
-use crate::harness::{wait_until, Cluster, LONG};
+use crate::harness::{Cluster, LONG, wait_until};
 
 const HOUR: Duration = Duration::from_secs(3600);
 /// The timeout of the clients whose calls have to fail in the outage.

@@ -8,7 +8,7 @@ use client::{AsyncClient, Error, Index, Lease, Queue, Settings};
 use protocol::request::{Incoming, Request};
 
 use super::{all, connect, connect_with, count, started, wait, within};
-use crate::harness::{text, wait_until, Cluster, Proxy, LONG};
+use crate::harness::{Cluster, LONG, Proxy, text, wait_until};
 
 const HOUR: Duration = Duration::from_secs(3600);
 

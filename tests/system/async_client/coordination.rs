@@ -1,6 +1,6 @@
 //! Leases, locks, elections and queues.
 
-use std::future::{poll_fn, Future};
+use std::future::{Future, poll_fn};
 use std::pin::pin;
 use std::task::Poll;
 use std::time::{Duration, Instant};
@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use client::{Command, Error, Event, Lease, Lock, Reason, Request, Settings, Status};
 
 use super::{all, connect, connect_with, count, started, wait, within};
-use crate::harness::{wait_until, Cluster, Proxy, LONG};
+use crate::harness::{Cluster, LONG, Proxy, wait_until};
 use crate::stalls::{have_strace, pause_log};
 
 /// A TTL after which no test waits.
@@ -21,11 +21,7 @@ async fn cancelled_at<F: Future>(waits: usize, future: F) -> Option<F::Output> {
     poll_fn(|context| match future.as_mut().poll(context) {
         Poll::Pending => {
             polls += 1;
-            if polls == waits {
-                Poll::Ready(None)
-            } else {
-                Poll::Pending
-            }
+            if polls == waits { Poll::Ready(None) } else { Poll::Pending }
         }
         ready => ready.map(Some),
     })

@@ -1,13 +1,13 @@
 //! The connection's state, and the closing of a client.
 
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use client::{AsyncClient, Cause, Command, ConnectionState, Effect, Error, Lease, Lock, Request, Settings};
 
 use super::{connect, connect_with, count, started, wait};
-use crate::harness::{wait_until, Cluster, Proxy, Setup, LONG};
+use crate::harness::{Cluster, LONG, Proxy, Setup, wait_until};
 
 const HOUR: Duration = Duration::from_secs(3600);
 

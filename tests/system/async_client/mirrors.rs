@@ -6,7 +6,7 @@ use std::time::Duration;
 use client::{Cause, Error, HistoryAction, Mirror, Status};
 
 use super::{all, connect, connect_with, started, wait, within};
-use crate::harness::{wait_until, Cluster, Setup, LONG};
+use crate::harness::{Cluster, LONG, Setup, wait_until};
 
 fn shown(mirror: &Mirror) -> String {
     let entries = mirror.read().expect("the mirror goes on");

@@ -18,8 +18,8 @@ mod turns;
 mod values;
 mod watches;
 
-use std::future::{poll_fn, Future, IntoFuture};
-use std::pin::{pin, Pin};
+use std::future::{Future, IntoFuture, poll_fn};
+use std::pin::{Pin, pin};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{Thread, ThreadId};
@@ -100,11 +100,7 @@ fn all<F: Future>(futures: impl IntoIterator<Item = F>) -> impl Future<Output = 
     let mut outputs = Vec::new();
     poll_fn(move |context| {
         running.retain_mut(|future| future.as_mut().poll(context).map(|output| outputs.push(output)).is_pending());
-        if running.is_empty() {
-            Poll::Ready(std::mem::take(&mut outputs))
-        } else {
-            Poll::Pending
-        }
+        if running.is_empty() { Poll::Ready(std::mem::take(&mut outputs)) } else { Poll::Pending }
     })
 }
 

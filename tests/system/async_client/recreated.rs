@@ -9,7 +9,7 @@ use client::{
 use protocol::command::Operation;
 
 use super::{connect_with, started, wait};
-use crate::harness::{wait_until, Cluster, Killed, Setup, LONG};
+use crate::harness::{Cluster, Killed, LONG, Setup, wait_until};
 use crate::locks::{command, read, signal, wait_exit};
 
 const HOUR: Duration = Duration::from_secs(3600);

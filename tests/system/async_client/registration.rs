@@ -5,7 +5,7 @@ use std::time::Duration;
 use client::{AsyncClient, Error, Expiry, SessionId};
 
 use super::{connect, connect_with, count, started, wait, within};
-use crate::harness::{wait_until, Cluster, Setup, LONG};
+use crate::harness::{Cluster, LONG, Setup, wait_until};
 
 const HOUR: Duration = Duration::from_secs(3600);
 const MOMENT: Duration = Duration::from_millis(300);

@@ -15,7 +15,7 @@ use protocol::reply::ReplyHeader;
 use protocol::request::Incoming;
 
 use super::{all, connect, connect_with, count, started, wait, within};
-use crate::harness::{raw, wait_until, Cluster, Proxy, LONG};
+use crate::harness::{Cluster, LONG, Proxy, raw, wait_until};
 
 const SHORT: Duration = Duration::from_millis(300);
 

@@ -7,7 +7,7 @@ use client::{Error, Reply, ReplyBody, Request, Status};
 use protocol::request::Scan;
 
 use super::{all, connect, wait};
-use crate::harness::{raw, wait_until, Cluster, LONG};
+use crate::harness::{Cluster, LONG, raw, wait_until};
 
 #[test]
 fn a_scan_that_ends_at_its_limit_needs_no_view_c305() -> Result<(), Error> {

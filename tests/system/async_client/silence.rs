@@ -1,18 +1,18 @@
 //! Waits that would otherwise go on without a sign: wrong addresses, replaced members and floods of replies.
 
 use std::io::Write as _;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use client::{
     Cause, Command, Error, Event, HistoryAction, Index, Reply, ReplyBody, Request, Start, Watch, WatchOptions,
 };
-use protocol::reply::{Effect, Reason, ReplyHeader, Status};
 use protocol::RequestId;
+use protocol::reply::{Effect, Reason, ReplyHeader, Status};
 
 use super::{connect, connect_with, started, wait, within};
-use crate::harness::{succeeded, wait_until, Cluster, Proxy, Setup, LONG};
+use crate::harness::{Cluster, LONG, Proxy, Setup, succeeded, wait_until};
 
 /// Starts a proxy to node 0 that counts some requests.
 fn counting(cluster: &Cluster, counts: fn(&Request<'_>) -> bool) -> (Proxy, impl Fn() -> usize + use<>) {

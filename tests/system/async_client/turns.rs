@@ -3,10 +3,10 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use client::{to_json, AsyncClient, Error};
+use client::{AsyncClient, Error, to_json};
 
 use super::{all, connect, started, wait, within};
-use crate::harness::{wait_until, Cluster, LONG};
+use crate::harness::{Cluster, LONG, wait_until};
 
 /// Adds one to the first of the keys, and counts the runs of the closure.
 async fn add(kv: &AsyncClient, keys: &[&str], runs: &AtomicUsize) -> Result<(), Error> {

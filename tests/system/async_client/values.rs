@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use client::{to_json, Cause, Command, Draft, Effect, Error, Expiry, Fate, More, Request};
+use client::{Cause, Command, Draft, Effect, Error, Expiry, Fate, More, Request, to_json};
 
 use super::{all, connect, connect_with, count, wait};
-use crate::harness::{wait_until, Cluster, Proxy, LONG};
+use crate::harness::{Cluster, LONG, Proxy, wait_until};
 
 const HOUR: Duration = Duration::from_secs(3600);
 

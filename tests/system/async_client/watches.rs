@@ -6,7 +6,7 @@ use std::time::Duration;
 use client::{Access, AsyncClient, AsyncWatch, Cause, Denial, Error, Event, HistoryAction, Settings};
 
 use super::{all, connect, connect_with, wait, within};
-use crate::harness::{succeeded, Cluster, LONG};
+use crate::harness::{Cluster, LONG, succeeded};
 
 /// Returns the events up to the next `Complete`, in a short form.
 #[track_caller]

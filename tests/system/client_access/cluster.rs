@@ -5,8 +5,8 @@ use std::time::Duration;
 use client::{Client, Denial, Election, Event, Lease, Queue, Settings, Start, Watch, WatchOptions};
 use testkit::Ports;
 
-use super::{Shell, SECRET};
-use crate::harness::{text, wait_until, LONG};
+use super::{SECRET, Shell};
+use crate::harness::{LONG, text, wait_until};
 
 const ROOT: &str = "--user root --password-file secret";
 const APP: &str = "--tls-cert app1.crt";

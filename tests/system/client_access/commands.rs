@@ -3,9 +3,9 @@
 use std::os::unix::fs::PermissionsExt as _;
 use std::time::Duration;
 
-use super::scripted::{encrypted, Script};
-use super::{Shell, SECRET};
-use crate::harness::{succeeded, Cluster, Proxy};
+use super::scripted::{Script, encrypted};
+use super::{SECRET, Shell};
+use crate::harness::{Cluster, Proxy, succeeded};
 
 #[test]
 fn keys_are_private_and_nothing_is_replaced_unasked() {

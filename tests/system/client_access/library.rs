@@ -9,8 +9,8 @@ use client::{
 };
 use testkit::Ports;
 
-use super::scripted::{encrypted, plain, serve, Script};
-use super::{Shell, SECRET};
+use super::scripted::{Script, encrypted, plain, serve};
+use super::{SECRET, Shell};
 use crate::harness::LONG;
 
 /// A client whose deadline outlasts the test.

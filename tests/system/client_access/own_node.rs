@@ -3,7 +3,7 @@
 
 use super::Shell;
 use crate::harness::again::in_own_network;
-use crate::harness::{wait_until, Killed, LONG};
+use crate::harness::{Killed, LONG, wait_until};
 
 /// Adds an address, and hides the settings of a node that is installed on the developer's machine.
 const MACHINE: &str =

@@ -8,13 +8,13 @@ use protocol::command::Command;
 use protocol::format::{Hello, HelloReply};
 use protocol::reply::{Effect, LeaderHint, Reason, Reply, ReplyBody, ReplyHeader, SessionTerms, Status, Versioned};
 use protocol::request::Request;
-use protocol::{frame, ClusterId, Index, NodeId, SessionId};
+use protocol::{ClusterId, Index, NodeId, SessionId, frame};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::WebPkiClientVerifier;
 use rustls::{RootCertStore, ServerConfig, ServerConnection, StreamOwned};
 
-use super::{Shell, SECRET};
+use super::{SECRET, Shell};
 
 #[derive(Clone)]
 pub enum Script {

@@ -4,14 +4,14 @@ use std::fs;
 use std::io::{Read, Write};
 use std::process::Command;
 
-use protocol::format::{Hello, Member, Purpose};
 use protocol::NodeId;
+use protocol::format::{Hello, Member, Purpose};
 use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
-use serde_json::{json, Value};
+use serde_json::{Value, json};
 use testkit::wait_for;
 
-use super::deployed::{plain, request, secure, Deployed};
-use super::{b64, pairs, Gateway, LONG};
+use super::deployed::{Deployed, plain, request, secure};
+use super::{Gateway, LONG, b64, pairs};
 use crate::harness::{raftkv, said, wait_until};
 use crate::tls::pki::{self, Identity};
 
@@ -45,9 +45,9 @@ fn a_refused_flag_leaves_no_file_and_the_version_is_etcds_c120() {
     }
     let (code, shown) = command(&deployed, "config etcd --name a --max-txn-ops 500 --pre-vote");
     assert!(code == 0 && shown.starts_with("# warning: raftkv ignores --pre-vote\n"), "{shown}");
-    assert!(shown
-        .lines()
-        .any(|line| line.starts_with("etcd-operations-max = 500") && line.ends_with("# --max-txn-ops")));
+    assert!(
+        shown.lines().any(|line| line.starts_with("etcd-operations-max = 500") && line.ends_with("# --max-txn-ops"))
+    );
     assert_eq!(fs::read_dir(&deployed.cluster.dir).expect("listed").count(), 2, "only the links are there");
 }
 

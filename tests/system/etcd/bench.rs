@@ -4,16 +4,16 @@ use std::io::{Read as _, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::{Command, Output, Stdio};
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use front::etcd::messages::{Event, KeyValue, WatchResponse};
-use rustix::process::{kill_process, Pid, Signal};
-use serde_json::{json, Value};
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::{Value, json};
 use testkit::wait_for;
 
-use super::{b64, int, pairs, revision, start, Gateway, LONG};
-use crate::harness::{interruptible, raftkv, wait_until, Cluster, Setup};
+use super::{Gateway, LONG, b64, int, pairs, revision, start};
+use crate::harness::{Cluster, Setup, interruptible, raftkv, wait_until};
 
 /// A small store, and a rate at which the lease of the first events is revoked after a few writes.
 const SMALL: &str = "--nodes 20 --pods 30 --events 990 --rate 244 --duration 1 --warm-up 0";

@@ -7,7 +7,7 @@ use rcgen::ExtendedKeyUsagePurpose::{self, Any, ClientAuth, ServerAuth};
 use rcgen::KeyUsagePurpose::{DigitalSignature, KeyCertSign};
 use rcgen::{BasicConstraints, CertificateParams, CustomExtension, GeneralSubtree, IsCa, NameConstraints};
 
-use super::deployed::{request, secure, Deployed};
+use super::deployed::{Deployed, request, secure};
 use crate::tls::pki::{self, Identity};
 
 pub(super) const PEER_TLS: &str = "--peer-cert-file=peer.cert --peer-key-file=peer.key --peer-trusted-ca-file=peer.ca";

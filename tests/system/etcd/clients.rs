@@ -3,10 +3,10 @@
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpStream;
 
-use serde_json::{json, Value};
-use support::grpc::{self, Frame, Message, DATA};
+use serde_json::{Value, json};
+use support::grpc::{self, DATA, Frame, Message};
 
-use super::{b64, revision, LONG};
+use super::{LONG, b64, revision};
 use crate::harness::Cluster;
 
 pub(crate) struct Gateway {

@@ -3,11 +3,11 @@
 use std::io::{BufRead as _, BufReader, Read as _};
 use std::process::{Command, Stdio};
 
-use serde_json::{json, Value};
+use serde_json::{Value, json};
 
-use super::{b64, start, Gateway};
+use super::{Gateway, b64, start};
 use crate::admin::terminal;
-use crate::harness::{raftkv, succeeded, Cluster, Setup};
+use crate::harness::{Cluster, Setup, raftkv, succeeded};
 
 const MARK: char = '\u{202e}';
 

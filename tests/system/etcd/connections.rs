@@ -6,10 +6,10 @@ use std::net::TcpStream;
 use protocol::command::Command;
 use protocol::request::Request;
 
-use super::deployed::{plain, request, secure, Deployed};
 use super::LONG;
-use crate::harness::raw::{connect, encoded, greeted, GRPC_GREETING};
-use crate::harness::{wait_until, Cluster, Setup};
+use super::deployed::{Deployed, plain, request, secure};
+use crate::harness::raw::{GRPC_GREETING, connect, encoded, greeted};
+use crate::harness::{Cluster, Setup, wait_until};
 use crate::tls::pki::Identity;
 
 /// More than the buffers of both sockets hold, so the client's write fails if the node closes too early.

@@ -8,7 +8,7 @@ use std::process::{Command, Output, Stdio};
 use rustls::{ClientConnection, StreamOwned};
 
 use super::LONG;
-use crate::harness::{raftkv, wait_until, Cluster, Setup};
+use crate::harness::{Cluster, Setup, raftkv, wait_until};
 use crate::tls::pki::{self, Identity};
 
 /// Members whose client URLs are at the cluster's etcd ports, and whose metrics URLs are at its admin ports.

@@ -6,11 +6,11 @@ use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 
 use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
-use serde_json::{json, Value};
+use serde_json::{Value, json};
 use testkit::wait_for;
 
-use super::deployed::{request, secure, Deployed};
-use super::{b64, pairs, Gateway, LONG};
+use super::deployed::{Deployed, request, secure};
+use super::{Gateway, LONG, b64, pairs};
 use crate::harness::{raftkv, wait_until};
 use crate::tls::pki::{self, Identity};
 

@@ -5,7 +5,7 @@ use std::process::Command;
 use serde_json::json;
 
 use super::deployed::Deployed;
-use super::{b64, pairs, Gateway, LONG};
+use super::{Gateway, LONG, b64, pairs};
 use crate::harness::wait_until;
 use crate::stalls::{have_strace, pause_disk, signal_and_pause};
 use crate::tls::pki::{self, Identity};

@@ -3,9 +3,9 @@
 use std::io::{BufRead as _, BufReader};
 use std::process::{Command, Stdio};
 
-use super::{start, start_all, Gateway};
+use super::{Gateway, start, start_all};
 use crate::backup::restore;
-use crate::harness::{succeeded, Cluster, Setup};
+use crate::harness::{Cluster, Setup, succeeded};
 
 fn etcdctl(cluster: &Cluster, node: usize, line: &str) -> Command {
     let mut command = Command::new("etcdctl");

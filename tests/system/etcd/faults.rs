@@ -4,8 +4,8 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 use serde_json::json;
 
-use super::{b64, int, start, start_node, wait_until_ready, Gateway, LONG};
-use crate::harness::{wait_until, Setup};
+use super::{Gateway, LONG, b64, int, start, start_node, wait_until_ready};
+use crate::harness::{Setup, wait_until};
 
 #[test]
 fn no_write_at_a_surviving_node_fails_or_is_repeated_when_the_leader_is_killed_c89() {

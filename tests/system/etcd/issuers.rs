@@ -4,12 +4,12 @@ use std::fs;
 use std::process::Command;
 
 use base::random::SplitMix64;
-use raftkv::net::tls::{usages_in_go, user_names, UserNames};
+use raftkv::net::tls::{UserNames, usages_in_go, user_names};
 use rcgen::{DnType, DnValue, GeneralSubtree, NameConstraints};
 use serde_json::json;
 
 use super::certificates::{admits, start_for_clients};
-use super::deployed::{plain, request, Deployed};
+use super::deployed::{Deployed, plain, request};
 use crate::harness::{raftkv, said};
 use crate::tls::pki::{self, Identity};
 

@@ -1,8 +1,8 @@
 //! The KV service and the gateway's conventions.
 
-use serde_json::{json, Value};
+use serde_json::{Value, json};
 
-use super::{b64, int, pairs, revision, start, Gateway};
+use super::{Gateway, b64, int, pairs, revision, start};
 use crate::harness::Setup;
 
 fn all(more: Value) -> Value {

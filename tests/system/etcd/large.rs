@@ -5,13 +5,13 @@ use std::process::Command;
 use std::time::Duration;
 
 use client::{Event, Index, NodeId, Operation, Reason, Start, Step, TransactionBuilder, Watch, WatchOptions};
-use serde_json::{json, Value};
+use serde_json::{Value, json};
 use support::resp::Resp;
 
 use super::clients::Gateway;
 use super::{b64, revision, start, start_node, wait_until_ready};
 use crate::backup::restore_with;
-use crate::harness::{assert_refused, raftkv, succeeded, wait_until, Cluster, Killed, Setup, LONG};
+use crate::harness::{Cluster, Killed, LONG, Setup, assert_refused, raftkv, succeeded, wait_until};
 
 const MIB: usize = 1 << 20;
 /// A node lowers these limits if it has under 2 GiB of memory. The timeout of etcd's calls grows with the election

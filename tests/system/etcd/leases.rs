@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use serde_json::json;
 
-use super::{b64, int, pairs, start, text, Gateway, LONG};
-use crate::harness::{wait_until, Setup};
+use super::{Gateway, LONG, b64, int, pairs, start, text};
+use crate::harness::{Setup, wait_until};
 
 #[test]
 fn leases_locks_and_elections_work_at_a_follower() {
@@ -47,9 +47,9 @@ fn leases_locks_and_elections_work_at_a_follower() {
 
     let name = json!({ "name": b64("vote") });
     assert_eq!(etcd.try_call("election/leader", name.clone()), Err("election: no leader".to_owned()));
-    let leader = etcd.call("election/campaign", json!({ "name": b64("vote"), "lease": 11, "value": b64("first") }))
-        ["leader"]
-        .clone();
+    let leader =
+        etcd.call("election/campaign", json!({ "name": b64("vote"), "lease": 11, "value": b64("first") }))["leader"]
+            .clone();
     let mut observer = connect().stream("election/observe", &[name]);
     assert_eq!(text(&observer.result()["kv"]["value"]), "first");
     etcd.call("election/proclaim", json!({ "leader": leader, "value": b64("second") }));

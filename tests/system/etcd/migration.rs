@@ -3,14 +3,14 @@
 use std::os::unix::fs::FileExt as _;
 use std::process::Command;
 
-use datadir::restore::etcd::{read_buckets, Hash};
+use datadir::restore::etcd::{Hash, read_buckets};
 use flate2::read::GzDecoder;
-use serde_json::{json, Value};
+use serde_json::{Value, json};
 
 use super::clients::Grpc;
-use super::{b64, int, start_all, Gateway};
+use super::{Gateway, b64, int, start_all};
 use crate::backup::{restore, restore_with};
-use crate::harness::{assert_refused, raftkv, succeeded, Cluster, Setup};
+use crate::harness::{Cluster, Setup, assert_refused, raftkv, succeeded};
 
 const SNAPSHOT: &[u8] = include_bytes!("etcd-3.4.db");
 /// A member's own file has the same pages, but no hash.

@@ -33,11 +33,11 @@ mod upgrade;
 mod users;
 mod zabbix;
 
-use base64::prelude::{Engine as _, BASE64_STANDARD};
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde_json::Value;
 use testkit::wait_for;
 
-use crate::harness::{Cluster, Setup, LONG};
+use crate::harness::{Cluster, LONG, Setup};
 pub(crate) use clients::Gateway;
 
 /// Starts a cluster whose nodes all have the etcd port, and waits until they serve it.

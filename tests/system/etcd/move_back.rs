@@ -5,7 +5,7 @@ use std::io::{Read as _, Write as _};
 use std::process::{ChildStderr, Command, Stdio};
 
 use client::Rights;
-use rustix::process::{kill_process, Pid, Signal};
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use support::resp::Resp;
 
@@ -14,7 +14,7 @@ use super::real_etcd::RealEtcd;
 use crate::harness::load::Load;
 use crate::harness::raw::http_get;
 use crate::harness::{
-    assert_refused, interruptible, raftkv, said, succeeded, text, wait_until, Cluster, Killed, Setup, LONG,
+    Cluster, Killed, LONG, Setup, assert_refused, interruptible, raftkv, said, succeeded, text, wait_until,
 };
 use crate::stalls::{have_strace, pause_log};
 

@@ -7,11 +7,11 @@ use std::process::{Command, Output, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use base::disk::Disk;
-use datadir::restore::etcd::{read_cluster, Alarm, Freeze, StoredCluster};
-use serde_json::{json, Value};
+use datadir::restore::etcd::{Alarm, Freeze, StoredCluster, read_cluster};
+use serde_json::{Value, json};
 
-use super::real_etcd::{RealEtcd, RARE_COMMITS};
-use crate::harness::{assert_refused, raftkv, said, succeeded, text, wait_until, Killed, LONG};
+use super::real_etcd::{RARE_COMMITS, RealEtcd};
+use crate::harness::{Killed, LONG, assert_refused, raftkv, said, succeeded, text, wait_until};
 
 const ACCEPT: &str = "--accept-unprotected-users";
 

@@ -1,13 +1,13 @@
 //! A witness under etcd's flags, whose deployer knows nothing of it.
 
 use protocol::pair::WITNESS_LEVEL;
-use serde_json::{json, Value};
+use serde_json::{Value, json};
 use support::bucket::FakeStore;
 
 use super::deployed::Deployed;
-use super::{b64, Gateway, LONG};
+use super::{Gateway, LONG, b64};
 use crate::harness::{succeeded, wait_until};
-use crate::pair::{credentials, fails_over, BUCKET, LOCATION};
+use crate::pair::{BUCKET, LOCATION, credentials, fails_over};
 
 fn peer_url(deployed: &Deployed, node: usize) -> String {
     format!("http://{}", deployed.cluster.ports.peer(node))

@@ -7,10 +7,10 @@ use serde_json::json;
 use testkit::wait_for;
 
 use super::certificates::PEER_TLS;
-use super::deployed::{plain, request, Deployed};
+use super::deployed::{Deployed, plain, request};
 use super::{Gateway, LONG};
 use crate::harness::raw::{connect, exchange};
-use crate::harness::{wait_until, Cluster};
+use crate::harness::{Cluster, wait_until};
 use crate::tls::pki::Identity;
 
 /// Returns the status and the body of a page at a member's peer port, once that port is open.

@@ -6,8 +6,8 @@ use std::os::unix::net::UnixDatagram;
 use serde_json::json;
 use testkit::wait_for;
 
-use super::deployed::{plain, request, Deployed};
-use super::{int, Gateway, LONG};
+use super::deployed::{Deployed, plain, request};
+use super::{Gateway, LONG, int};
 use crate::harness::raw::GRPC_GREETING;
 use crate::harness::wait_until;
 

@@ -4,10 +4,10 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus, Output};
 
-use rustix::process::{kill_process, Pid, Signal};
+use rustix::process::{Pid, Signal, kill_process};
 use testkit::Ports;
 
-use crate::harness::{raftkv, succeeded, wait_until, Killed, LONG};
+use crate::harness::{Killed, LONG, raftkv, succeeded, wait_until};
 use crate::tls::pki::Identity;
 
 /// With this flag, etcd writes its file only when it is made to.

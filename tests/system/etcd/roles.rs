@@ -4,7 +4,7 @@ use client::{Access, Client, KeyRange, Reason, Rights, Settings};
 use serde_json::json;
 use support::resp::Resp;
 
-use super::{b64, start, wait_until_ready, Gateway, LONG};
+use super::{Gateway, LONG, b64, start, wait_until_ready};
 use crate::harness::{Cluster, Setup};
 
 fn start_with_redis(cluster: &mut Cluster) {

@@ -1,10 +1,10 @@
 //! Watches, and replies that are larger than a client's window.
 
-use serde_json::{json, Value};
+use serde_json::{Value, json};
 use support::grpc::{self, DATA, GOAWAY, HEADERS};
 
 use super::clients::Grpc;
-use super::{b64, int, pairs, revision, start, text, Gateway, LONG};
+use super::{Gateway, LONG, b64, int, pairs, revision, start, text};
 use crate::harness::Setup;
 
 fn create(fields: Value) -> Value {

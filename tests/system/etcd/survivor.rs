@@ -1,12 +1,12 @@
 //! The Snapshot call at a node without a majority (C-42).
 
-use base64::prelude::{Engine as _, BASE64_STANDARD};
-use serde_json::{json, Value};
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use serde_json::{Value, json};
 use testkit::wait_for;
 
-use super::{b64, int, pairs, start, start_all, start_node, Gateway, LONG};
+use super::{Gateway, LONG, b64, int, pairs, start, start_all, start_node};
 use crate::backup::restore;
-use crate::harness::{wait_until, Cluster, Setup};
+use crate::harness::{Cluster, Setup, wait_until};
 
 /// Returns the file, or the message of the error.
 fn save(cluster: &Cluster, node: usize) -> Result<Vec<u8>, String> {

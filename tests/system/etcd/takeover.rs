@@ -9,9 +9,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use serde_json::Value;
 use testkit::wait_for;
 
-use super::real_etcd::{RealEtcd, RARE_COMMITS};
+use super::real_etcd::{RARE_COMMITS, RealEtcd};
 use super::text;
-use crate::harness::{assert_refused, raftkv, succeeded, wait_until, Killed, LONG};
+use crate::harness::{Killed, LONG, assert_refused, raftkv, succeeded, wait_until};
 
 /// The keys that acknowledged writes have left, each with its lease or 0.
 type Ledger = BTreeMap<String, i64>;

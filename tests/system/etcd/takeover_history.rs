@@ -7,7 +7,7 @@ use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 
 use super::real_etcd::RealEtcd;
-use crate::harness::{raftkv, succeeded, wait_until, Killed, LONG};
+use crate::harness::{Killed, LONG, raftkv, succeeded, wait_until};
 
 const NOBODY: u32 = 65_534;
 

@@ -3,13 +3,13 @@
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
-use serde_json::{json, Value};
+use serde_json::{Value, json};
 use testkit::wait_for;
 
 use super::deployed::Deployed;
-use super::{b64, int, pairs, revision, wait_until_ready, Gateway, LONG};
+use super::{Gateway, LONG, b64, int, pairs, revision, wait_until_ready};
 use crate::harness::load::Load;
-use crate::harness::{raftkv, releases, Cluster, Setup};
+use crate::harness::{Cluster, Setup, raftkv, releases};
 
 /// The key that the etcd clients overwrite. Its version counts their writes.
 const COUNTED: &str = "counted";

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::{b64, start, start_all, Gateway};
+use super::{Gateway, b64, start, start_all};
 use crate::harness::{Cluster, Setup};
 
 #[test]

@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::deployed::Deployed;
-use super::{b64, Gateway, LONG};
+use super::{Gateway, LONG, b64};
 use crate::harness::wait_until;
 
 fn value(deployed: &Deployed, node: usize, series: &str) -> u64 {

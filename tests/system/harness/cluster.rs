@@ -10,7 +10,7 @@ use std::time::Duration;
 use client::{Client, Role, Settings};
 use protocol::reply::NodeStatus;
 use serde_json::Value;
-use testkit::{wait_for, Ports};
+use testkit::{Ports, wait_for};
 
 use super::{text, wait_until};
 

@@ -12,8 +12,8 @@ pub mod releases;
 use std::path::Path;
 use std::time::Duration;
 
-pub use cluster::{interruptible, listens, raftkv, Cluster, Setup};
-pub use process::{assert_refused, said, succeeded, text, Killed};
+pub use cluster::{Cluster, Setup, interruptible, listens, raftkv};
+pub use process::{Killed, assert_refused, said, succeeded, text};
 pub use proxy::Proxy;
 pub use relay::Relay;
 

@@ -4,10 +4,10 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::time::Duration;
 
+use protocol::RequestId;
 use protocol::format::{Hello, HelloReply};
 use protocol::frame;
 use protocol::request::{Request, RequestHeader};
-use protocol::RequestId;
 
 const LONG: Duration = Duration::from_secs(30);
 

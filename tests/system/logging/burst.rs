@@ -7,7 +7,7 @@ use std::process::Stdio;
 use base::limits::LOG_LINES_QUEUED_MAX;
 use testkit::{amount, wait_for};
 
-use crate::harness::{again, wait_until, Cluster, Setup, LONG};
+use crate::harness::{Cluster, LONG, Setup, again, wait_until};
 
 #[test]
 fn a_burst_fails_no_put() {

@@ -10,8 +10,8 @@ use log::info;
 use raftkv::logging::{self, Options, Sink};
 use testkit::wait_for;
 
-use crate::harness::again::{again, role};
 use crate::harness::Killed;
+use crate::harness::again::{again, role};
 
 /// The number of lines that a process logs right before it dies. The queue can hold them all.
 ///

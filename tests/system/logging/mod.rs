@@ -12,7 +12,7 @@ use std::time::Duration;
 use testkit::wait_for;
 
 use crate::harness::raw::{connect, exchange};
-use crate::harness::{text, wait_until, Cluster, Setup};
+use crate::harness::{Cluster, Setup, text, wait_until};
 
 const LONG: Duration = Duration::from_secs(30);
 

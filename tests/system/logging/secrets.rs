@@ -1,12 +1,12 @@
 //! The part of a key that the server log names, and who may read its files.
 
 use std::fs::{self, Permissions};
-use std::os::unix::fs::{symlink, MetadataExt as _, PermissionsExt as _};
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, symlink};
 use std::path::Path;
 use std::process::Command;
 
 use super::wait_for_text;
-use crate::harness::{raftkv, wait_until, Cluster, Setup, LONG};
+use crate::harness::{Cluster, LONG, Setup, raftkv, wait_until};
 
 fn mode(path: &Path) -> u32 {
     fs::metadata(path).expect("the file exists").mode() & 0o777

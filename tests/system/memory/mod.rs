@@ -14,12 +14,12 @@ use std::time::Duration;
 
 use client::{HistoryAction, Request, Submission, Token, Ttl};
 use protocol::roles::AuthChange;
-use support::resp::{assert_replies, Resp};
+use support::resp::{Resp, assert_replies};
 use testkit::wait_for;
 
 use self::generated::Metrics;
-use self::keys::{client, ledger, Group};
-use crate::harness::{raftkv, releases, succeeded, wait_until, Cluster, Killed, Setup};
+use self::keys::{Group, client, ledger};
+use crate::harness::{Cluster, Killed, Setup, raftkv, releases, succeeded, wait_until};
 
 const LONG: Duration = Duration::from_secs(600);
 /// Added to the memory limit, because `ulimit -d` also counts the untouched parts of the threads' stacks.

@@ -7,12 +7,12 @@ use std::time::{Duration, Instant};
 use client::Reason;
 use front::limits::CLIENT_SILENCE_MS;
 use protocol::request::Request;
-use rustix::process::{getrlimit, setrlimit, Resource, Rlimit};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use support::grpc::{self, Frame, Message};
 
-use super::{start_with_flags_within, LONG};
+use super::{LONG, start_with_flags_within};
 use crate::harness::raw::{connect, encoded, greeted};
-use crate::harness::{raftkv, wait_until, Cluster, Setup};
+use crate::harness::{Cluster, Setup, raftkv, wait_until};
 
 /// The watches that one stream creates at once. Their requests fit into its first window.
 const WATCHES_PER_STREAM: usize = 500;

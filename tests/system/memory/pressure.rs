@@ -12,9 +12,9 @@ use client::{
     Client, Error, Event, HistoryAction, Index, Reason, ScanOptions, Start, Status, Ttl, Watch, WatchOptions,
 };
 
-use super::keys::{client, ledger, Group, TIMEOUT};
+use super::keys::{Group, TIMEOUT, client, ledger};
 use super::{start_watchers, start_within};
-use crate::harness::{raftkv, wait_until, Cluster, Setup};
+use crate::harness::{Cluster, Setup, raftkv, wait_until};
 
 /// This node is never paused or restarted, so its watcher keeps up.
 const STEADY: usize = 0;

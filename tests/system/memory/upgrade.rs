@@ -2,9 +2,9 @@
 
 use client::{HistoryAction, Ttl};
 
-use super::keys::{client, Group};
+use super::keys::{Group, client};
 use super::{missing_mib, start_within};
-use crate::harness::{releases, Cluster, Setup};
+use crate::harness::{Cluster, Setup, releases};
 
 const MIB: u64 = 128;
 

@@ -5,8 +5,8 @@ use std::time::Duration;
 use support::bucket::Mode;
 
 use super::reports::{lose_power, wait_for_problem, wait_until_well};
-use super::{Pair, LOCATION};
-use crate::harness::{assert_refused, text, wait_until, LONG};
+use super::{LOCATION, Pair};
+use crate::harness::{LONG, assert_refused, text, wait_until};
 
 #[test]
 #[ignore = "it waits for seconds: `.ci/release system` runs it"]

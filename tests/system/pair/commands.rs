@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use support::bucket::Mode;
 
-use super::{key_of, Pair, LOCATION};
-use crate::harness::{assert_refused, succeeded, text, wait_until, LONG};
+use super::{LOCATION, Pair, key_of};
+use crate::harness::{LONG, assert_refused, succeeded, text, wait_until};
 
 fn level(pair: &Pair) -> u64 {
     let address = pair.ports.client(pair.wait_for_leader());

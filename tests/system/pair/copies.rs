@@ -5,10 +5,10 @@ use std::process::Command;
 
 use support::bucket::Mode;
 
+use super::Pair;
 use super::recovery::{restore_without_witness, save};
 use super::reports::{lose_power, run, wait_for_problem, wait_until_well};
-use super::Pair;
-use crate::harness::{assert_refused, succeeded, wait_until, LONG};
+use crate::harness::{LONG, assert_refused, succeeded, wait_until};
 
 const OUTDATED: &str = "node 0 is an outdated copy, because the witness shows that it has gone on alone since";
 

@@ -2,9 +2,9 @@
 
 use support::bucket::Mode;
 
-use super::{key_of, Pair, LOCATION};
+use super::{LOCATION, Pair, key_of};
 use crate::harness::load::Load;
-use crate::harness::{assert_refused, succeeded, wait_until, LONG};
+use crate::harness::{LONG, assert_refused, succeeded, wait_until};
 
 #[test]
 fn either_member_is_killed_stopped_or_hung_and_no_write_is_lost_c381() {

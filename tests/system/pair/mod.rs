@@ -16,7 +16,7 @@ use client::{Client, Settings};
 use serde_json::Value;
 use support::bucket::FakeStore;
 
-use crate::harness::{succeeded, wait_until, Cluster, Setup, LONG};
+use crate::harness::{Cluster, LONG, Setup, succeeded, wait_until};
 
 pub const BUCKET: &str = "example";
 pub const LOCATION: &str = "s3://example/pair";

@@ -9,8 +9,8 @@ use protocol::pair::WITNESS_LEVEL;
 use serde_json::Value;
 use support::bucket::Mode;
 
-use super::{Pair, LOCATION};
-use crate::harness::{assert_refused, succeeded, wait_until, Killed, LONG};
+use super::{LOCATION, Pair};
+use crate::harness::{Killed, LONG, assert_refused, succeeded, wait_until};
 
 fn word(path: &Path) -> String {
     path.display().to_string()

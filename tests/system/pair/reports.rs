@@ -3,12 +3,12 @@
 use std::fs;
 use std::process::Command;
 
-use serde_json::{json, Value};
+use serde_json::{Value, json};
 use support::bucket::Mode;
 
-use super::{key_of, Pair, LOCATION};
+use super::{LOCATION, Pair, key_of};
 use crate::harness::raw::http_get;
-use crate::harness::{assert_refused, succeeded, text, wait_until, LONG};
+use crate::harness::{LONG, assert_refused, succeeded, text, wait_until};
 
 const HEALTHY: &str = "witness s3://example/pair: both nodes reach it; 1 further failure is tolerated";
 

@@ -10,7 +10,7 @@ use sim::linearizability::wgl::{self, SearchResult};
 use support::resp::Resp;
 use testkit::wait_for;
 
-use super::servers::{lead, start, start_node, TIMEOUT};
+use super::servers::{TIMEOUT, lead, start, start_node};
 use crate::harness::wait_until;
 
 /// The number of operations after which the clients switch to new keys, to keep the linearizability search short.

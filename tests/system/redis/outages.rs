@@ -8,7 +8,7 @@ use engine::replica::ClockRecord;
 use support::resp::Resp;
 use testkit::wait_for;
 
-use super::servers::{start, start_node, TIMEOUT};
+use super::servers::{TIMEOUT, start, start_node};
 use crate::harness::Cluster;
 
 const WAIT: &[&str] = &["--redis-leader-wait", "30s"];

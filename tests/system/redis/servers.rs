@@ -5,10 +5,10 @@ use std::net::Shutdown;
 use std::time::Duration;
 
 use protocol::users::Rights;
-use support::resp::{assert_replies, Resp};
+use support::resp::{Resp, assert_replies};
 use testkit::wait_for;
 
-use crate::harness::{succeeded, wait_until, Cluster, Setup};
+use crate::harness::{Cluster, Setup, succeeded, wait_until};
 
 pub const TIMEOUT: Duration = Duration::from_secs(60);
 /// Flags with timeouts long enough that a busy machine causes neither failed commands nor elections.

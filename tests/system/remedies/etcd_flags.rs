@@ -1,7 +1,7 @@
 //! The findings of nodes that run under etcd's flags.
 
-use super::machine::{address, machines, quoted, Machine};
-use crate::harness::{raftkv, wait_until, LONG};
+use super::machine::{Machine, address, machines, quoted};
+use crate::harness::{LONG, raftkv, wait_until};
 
 /// Starts the machine's node as etcd, with these further flags.
 fn start(machine: &mut Machine, number: u32, flags: &str) {

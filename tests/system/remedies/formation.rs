@@ -1,6 +1,6 @@
 //! The findings of nodes that cannot form or rejoin their cluster.
 
-use super::machine::{address, found, machines, peers, quoted, Machine};
+use super::machine::{Machine, address, found, machines, peers, quoted};
 
 /// Restores `b.snap` of machine 0 with this machine's settings.
 fn restore(machine: &mut Machine) -> &mut Machine {

@@ -1,7 +1,7 @@
 //! One node grows to three.
 
-use super::machine::{address, found, machines, peers, quoted, Machine, ON_LOOPBACK};
-use crate::harness::{wait_until, LONG};
+use super::machine::{Machine, ON_LOOPBACK, address, found, machines, peers, quoted};
+use crate::harness::{LONG, wait_until};
 
 /// Runs the package's single node, and leaves a key in it.
 fn try_out(machine: &mut Machine) {

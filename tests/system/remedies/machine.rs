@@ -9,7 +9,7 @@ use serde_json::Value;
 use testkit::wait_for;
 
 use crate::harness::again::in_own_network;
-use crate::harness::{raftkv, said, wait_until, Killed, LONG};
+use crate::harness::{Killed, LONG, raftkv, said, wait_until};
 
 /// Gives each machine its address, and hides the settings of a node that is installed on the developer's machine.
 const NETWORK: &str = "for n in 0 1 2 3; do ip address add 10.77.0.1$n/32 dev lo; done && \

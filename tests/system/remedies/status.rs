@@ -4,7 +4,7 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 
 use super::machine::{address, found, machines, peers, quoted};
-use crate::harness::{text, wait_until, Cluster, Setup, LONG};
+use crate::harness::{Cluster, LONG, Setup, text, wait_until};
 
 #[test]
 fn settings_are_corrected_reloaded_and_made_equal() {

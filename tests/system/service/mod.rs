@@ -6,7 +6,7 @@ mod scripts;
 mod unit;
 
 use std::fs;
-use std::os::unix::fs::{chown, PermissionsExt as _};
+use std::os::unix::fs::{PermissionsExt as _, chown};
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};

@@ -8,7 +8,7 @@ use serde_json::Value;
 use testkit::wait_for;
 
 use crate::harness::raw::http_get;
-use crate::harness::{assert_refused, listens, raftkv, succeeded, Killed, LONG};
+use crate::harness::{Killed, LONG, assert_refused, listens, raftkv, succeeded};
 
 /// The directory of a local cluster, whose nodes are stopped on drop.
 struct Dev(tempfile::TempDir);

@@ -5,7 +5,7 @@ use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
-use crate::harness::{assert_refused, interruptible, raftkv, succeeded, text, wait_until, Cluster, LONG};
+use crate::harness::{Cluster, LONG, assert_refused, interruptible, raftkv, succeeded, text, wait_until};
 use crate::locks::read;
 
 /// Prepares a command that finds `raftkv` and the cluster, and has a temporary directory of its own.

@@ -5,7 +5,7 @@ use std::os::unix::process::ExitStatusExt as _;
 
 use testkit::wait_for;
 
-use crate::harness::{assert_refused, wait_until, Cluster, Killed, LONG};
+use crate::harness::{Cluster, Killed, LONG, assert_refused, wait_until};
 use crate::locks::{command, read, run_ok, signal, start, wait_exit};
 
 /// Starts a command whose output goes to the file `out`.

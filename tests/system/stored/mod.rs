@@ -23,9 +23,9 @@ use support::resp::Resp;
 use testkit::wait_for;
 
 use crate::etcd::deployed::Deployed;
-use crate::etcd::{b64, int, pairs, wait_until_ready, Gateway};
+use crate::etcd::{Gateway, b64, int, pairs, wait_until_ready};
 use crate::harness::load::parse_export;
-use crate::harness::{releases, succeeded, wait_until, Cluster, Setup, LONG};
+use crate::harness::{Cluster, LONG, Setup, releases, succeeded, wait_until};
 use crate::pair::{self, Pair};
 
 const PASSWORD: &str = "a-long-enough-password";

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use super::pki::{ca_params, openssl, Identity, IS_CA, P256};
+use super::pki::{IS_CA, Identity, P256, ca_params, openssl};
 use super::revocation::{cluster_with_ca, identity, install_list, run, shell};
 use super::{assert_alert, greet, secure};
 

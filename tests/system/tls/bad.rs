@@ -1,8 +1,8 @@
 //! Certificates that must be refused. Each differs from a good one in one respect.
 
-use rcgen::{date_time_ymd, CertificateParams, ExtendedKeyUsagePurpose};
+use rcgen::{CertificateParams, ExtendedKeyUsagePurpose, date_time_ymd};
 
-use super::pki::{ca_params, node_params, params, Identity, IS_CA, NAMES, P256};
+use super::pki::{IS_CA, Identity, NAMES, P256, ca_params, node_params, params};
 
 /// Serial numbers that the test's CA must revoke.
 pub const REVOKED: [u64; 2] = [0x81, 7];

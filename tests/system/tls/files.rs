@@ -3,12 +3,12 @@
 use std::process::Command;
 use std::time::{Duration, UNIX_EPOCH};
 
-use raftkv::net::tls::{user_names, Contents, Files, KeyPair, NodeRule, UserNames, Validity};
-use rcgen::{date_time_ymd, GeneralSubtree, NameConstraints};
+use raftkv::net::tls::{Contents, Files, KeyPair, NodeRule, UserNames, Validity, user_names};
+use rcgen::{GeneralSubtree, NameConstraints, date_time_ymd};
 
-use super::pki::{ca_params, load, load_as, node_params, params, Identity};
+use super::pki::{Identity, ca_params, load, load_as, node_params, params};
 use super::{cli, counter, file_flags, get, prepare, secure, start, status, until};
-use crate::harness::{raftkv, said, Cluster};
+use crate::harness::{Cluster, raftkv, said};
 
 const DAY: i64 = 86_400;
 

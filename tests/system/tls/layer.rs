@@ -11,8 +11,8 @@ use raftkv::net::tls::{self, Credentials, Session};
 use rcgen::SanType;
 use testkit::wait_for;
 
-use super::pki::{ca_params, client_config, node_params, openssl, params, server_config, Identity};
-use super::{bad, until, LONG};
+use super::pki::{Identity, ca_params, client_config, node_params, openssl, params, server_config};
+use super::{LONG, bad, until};
 
 /// Connects two streams and completes the handshake. Returns the dialled and the accepted end.
 fn join(

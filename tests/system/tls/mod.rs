@@ -20,7 +20,7 @@ use rustls::{ClientConnection, StreamOwned};
 use testkit::wait_for;
 
 use crate::harness::raw::{encoded_hello, parsed};
-use crate::harness::{wait_until, Cluster, Setup, LONG};
+use crate::harness::{Cluster, LONG, Setup, wait_until};
 use pki::Identity;
 
 /// Prepares a cluster whose nodes and client have certificates from the CA `ca`, without starting it.

@@ -10,7 +10,7 @@ use protocol::reply::Reason;
 use protocol::request::Request;
 use raftkv::limits::tls::{CLIENT_HANDSHAKES_MAX, HANDSHAKE_MS, PEER_HANDSHAKES_MAX};
 
-use super::pki::{node_params, Identity};
+use super::pki::{Identity, node_params};
 use super::{
     assert_alert, bad, cli, counter, get, greet, hello, ping, plain, prepare, read_frame, refusal, secure, set_flags,
     start, until,
@@ -277,9 +277,11 @@ fn nodes_ask_each_other_for_reports_over_tls_c93() {
         serde_json::from_slice::<serde_json::Value>(&cluster.cli(&[command, "-o", "json"]).stdout).expect("JSON")
     };
     until("all nodes answer", || report("clients")["missing"] == serde_json::json!([]));
-    assert!(report("clients")["clients"]
-        .as_array()
-        .is_some_and(|groups| !groups.is_empty() && groups.iter().all(|group| group["tls"] == true)));
+    assert!(
+        report("clients")["clients"]
+            .as_array()
+            .is_some_and(|groups| !groups.is_empty() && groups.iter().all(|group| group["tls"] == true))
+    );
     assert_eq!(
         report("doctor")["checks"]
             .as_array()

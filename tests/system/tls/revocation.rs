@@ -6,14 +6,14 @@ use std::path::Path;
 use std::process::Command;
 
 use client::SnapshotFetch;
-use protocol::request::Request;
 use protocol::Index;
+use protocol::request::Request;
 
-use super::pki::{ca_params, node_params, openssl, params, Identity};
-use super::{assert_alert, cli, counter, get, greet, ping, prepare, read_frame, secure, start, until, LONG};
+use super::pki::{Identity, ca_params, node_params, openssl, params};
+use super::{LONG, assert_alert, cli, counter, get, greet, ping, prepare, read_frame, secure, start, until};
 use crate::harness::load::Load;
 use crate::harness::raw::encoded;
-use crate::harness::{raftkv, said, Cluster, Setup};
+use crate::harness::{Cluster, Setup, raftkv, said};
 use crate::live_copies::findings;
 
 /// Runs a line as an operator would, and returns its exit code and output.

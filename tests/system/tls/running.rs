@@ -9,9 +9,9 @@ use std::thread::{self, JoinHandle};
 use client::{Client, Settings};
 
 use super::pki::Identity;
-use super::{assert_alert, cli, counter, get, greet, prepare, secure, set_flags, start, status, until, LONG};
-use crate::harness::load::{Ledger, Load};
+use super::{LONG, assert_alert, cli, counter, get, greet, prepare, secure, set_flags, start, status, until};
 use crate::harness::Cluster;
+use crate::harness::load::{Ledger, Load};
 
 fn restart(cluster: &mut Cluster, node: usize) {
     cluster.stop(node, LONG);

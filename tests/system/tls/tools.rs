@@ -3,7 +3,7 @@
 use std::io::Write as _;
 use std::process::{Command, Stdio};
 
-use super::pki::{openssl, Identity, IS_CA, NAMES, P256};
+use super::pki::{IS_CA, Identity, NAMES, P256, openssl};
 use super::{cli, hello, prepare, read_frame, start};
 use crate::harness::Cluster;
 

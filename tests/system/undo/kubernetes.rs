@@ -1,6 +1,6 @@
 //! Undos of the objects of Kubernetes (C-155).
 
-use serde_json::{json, Value};
+use serde_json::{Value, json};
 
 use super::Scene;
 

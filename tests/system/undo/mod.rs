@@ -13,11 +13,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use client::{
     Client, Expiry, HistoryAction, Index, Operation, Rights, ScanOptions, Settings, Step, TransactionBuilder, Ttl,
 };
-use serde_json::{json, Value};
+use serde_json::{Value, json};
 use testkit::wait_for;
 
 use crate::backup::restore_with;
-use crate::harness::{raftkv, succeeded, text, wait_until, Cluster, Setup, LONG};
+use crate::harness::{Cluster, LONG, Setup, raftkv, succeeded, text, wait_until};
 
 /// A cluster of one node with history.
 struct Scene {

@@ -29,7 +29,9 @@ pub(crate) fn remedy(error: &Error, value_bytes: usize) -> Option<&'static str> 
         Reason::FrameTooLarge | Reason::ValueTooLarge => {
             Some("a value above 1.5 MiB needs an etcd-request-bytes-max of at least its size, on all nodes")
         }
-        Reason::Version => Some("the first value above 1.5 MiB needs a report from each member since the leader's start, and cluster-level = auto"),
+        Reason::Version => Some(
+            "the first value above 1.5 MiB needs a report from each member since the leader's start, and cluster-level = auto",
+        ),
         Reason::RemovalTooLarge => Some("a member is too small for this value: give it more memory or disk space"),
         _ => None,
     }

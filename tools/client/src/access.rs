@@ -5,10 +5,10 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use protocol::RequestId;
 use protocol::format::Hello;
 use protocol::password::Password;
 use protocol::request::{Request, RequestHeader};
-use protocol::RequestId;
 
 use crate::denial::{Denial, Denied};
 use crate::tls::Tls;

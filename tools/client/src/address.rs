@@ -52,11 +52,7 @@ impl<'a> Address<'a> {
     pub fn ip(&self) -> Option<IpAddr> {
         let ip = self.host.split('%').next()?;
         // The resolver reads a single 0 as 0.0.0.0.
-        if ip == "0" {
-            Some(Ipv4Addr::UNSPECIFIED.into())
-        } else {
-            ip.parse().ok()
-        }
+        if ip == "0" { Some(Ipv4Addr::UNSPECIFIED.into()) } else { ip.parse().ok() }
     }
 
     /// Returns whether the host is 0.0.0.0 or `[::]`. A server can listen on these wildcard addresses, but they do not identify a node.

@@ -24,17 +24,17 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
+use protocol::ClusterId;
 use protocol::reply::{Effect, Status};
 use protocol::request::{Request, ViewId};
-use protocol::ClusterId;
 
 use crate::access::Access;
 use crate::address::{check_endpoint, check_some_endpoint, split_endpoints};
-use crate::background::{unless, Background, ConnectionState};
+use crate::background::{Background, ConnectionState, unless};
 use crate::caller::{Call, Caller, Read};
 use crate::clock::uptime;
-use crate::driver::random;
 use crate::driver::Origin;
+use crate::driver::random;
 use crate::error::Error;
 use crate::machine::EndpointId;
 use crate::pipeline::Settings;

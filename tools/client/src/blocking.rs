@@ -6,15 +6,15 @@ use std::net::{TcpStream, ToSocketAddrs as _};
 use std::os::unix::net::UnixStream;
 use std::time::{Duration, Instant};
 
-use protocol::format::{negotiate, Hello, HelloReply};
+use protocol::format::{Hello, HelloReply, negotiate};
 use protocol::frame::{self, Frame};
 use protocol::reply::Reply;
 
 use crate::access::{Access, LOGIN_EXTRA_TIME};
 use crate::address::{host_of, socket_path};
-use crate::denial::{check_login, Denied};
+use crate::denial::{Denied, check_login};
 use crate::limits::FRAME_BYTES_MAX;
-use crate::socket::{connect_unix, Socket};
+use crate::socket::{Socket, connect_unix};
 use crate::transport::Transport;
 
 type Stream = Transport<Socket<TcpStream, UnixStream>>;

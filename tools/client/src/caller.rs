@@ -3,18 +3,18 @@
 //! Procedures of several requests, such as a scan or finding a lock's holder, are written once, as async functions over
 //! a [`Caller`]. The futures of the blocking client are always ready, so [`run`] needs no executor for them.
 
-use std::future::{ready, Future};
+use std::future::{Future, ready};
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
+use protocol::ClusterId;
 use protocol::command::{Command, Operation};
 use protocol::reply::{Fate, Reason, Reply, ReplyBody, Status};
 use protocol::request::{ReadMode, Request, ViewId};
 use protocol::transaction::Action;
-use protocol::ClusterId;
 
-use crate::client::{owned, written, Client, Entry, Written};
+use crate::client::{Client, Entry, Written, owned, written};
 use crate::driver::Origin;
 use crate::error::Error;
 use crate::machine::{EndpointId, Number, Token};

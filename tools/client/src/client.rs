@@ -12,7 +12,7 @@ use protocol::transaction::Action;
 use protocol::{ClusterId, Index, NodeId};
 
 use crate::access::Access;
-use crate::caller::{self, run, Call};
+use crate::caller::{self, Call, run};
 use crate::error::Error;
 use crate::machine::{EndpointId, Number, Token};
 use crate::opened_leases::OpenedLeases;

@@ -89,8 +89,7 @@ impl Denied {
 
     /// Creates the denial for a node that closed the connection without answering the TLS handshake.
     pub(crate) fn unanswered() -> Self {
-        let why =
-            "the node closed the connection instead of a TLS handshake: it has no TLS, or is not accepting connections now";
+        let why = "the node closed the connection instead of a TLS handshake: it has no TLS, or is not accepting connections now";
         Self { is_guess: true, ..Self::new(Denial::TlsUnavailable, why) }
     }
 

@@ -14,8 +14,8 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use mio::event::Event;
 use mio::Registry;
+use mio::event::Event;
 use protocol::command::Command;
 use protocol::frame;
 use protocol::reply::{Effect, NodeStatus, Reason, Reply, ReplyBody};
@@ -729,11 +729,7 @@ impl Driver {
     fn message_for(&self, failure: &Failure) -> String {
         let said = failure.endpoint.map(|endpoint| (endpoint, failure.reason));
         let is_its = failure.cause == Cause::Answered && said.is_some() && said == self.last_refusal;
-        if is_its {
-            self.last_refusal_message.clone()
-        } else {
-            String::new()
-        }
+        if is_its { self.last_refusal_message.clone() } else { String::new() }
     }
 
     fn deliver_failures(&mut self, done: Done<'_>) -> usize {

@@ -2,18 +2,18 @@
 
 use std::collections::VecDeque;
 
+use protocol::Index;
 use protocol::command::Command;
 use protocol::history::{HistoryAction, HistoryStatus};
 use protocol::reply::{Reply, ReplyBody};
 use protocol::request::Request;
 use protocol::timeline::Stamp;
 use protocol::watch::Happened;
-use protocol::Index;
 
-use crate::caller::{run, Call, Caller, InOneCluster};
-use crate::client::{owned, Client, Entry};
+use crate::caller::{Call, Caller, InOneCluster, run};
+use crate::client::{Client, Entry, owned};
 use crate::error::Error;
-use crate::scan::{key_after, scan_all, ScanOptions};
+use crate::scan::{ScanOptions, key_after, scan_all};
 use crate::watch::Removal;
 
 /// One version of a key.

@@ -3,8 +3,8 @@
 use std::any::type_name;
 
 use protocol::reply::{Effect, Status};
-use serde::de::DeserializeOwned;
 use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 use crate::async_client::{AsyncClient, AsyncJob, Draft, Entries};
 use crate::client::Client;

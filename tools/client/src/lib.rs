@@ -92,7 +92,7 @@ mod users;
 mod watch;
 
 pub use access::Access;
-pub use address::{check_address, check_endpoint, socket_path, Address};
+pub use address::{Address, check_address, check_endpoint, socket_path};
 pub use async_client::{
     AsyncClient, AsyncElection, AsyncJob, AsyncLease, AsyncLock, AsyncQueue, AsyncScan, AsyncTransaction, AsyncWatch,
     Draft, Entries, Items, KeyWrite, Leader, Mirror, Registration,
@@ -106,7 +106,7 @@ pub use history::{Version, Versions};
 #[cfg(feature = "json")]
 pub use json::{from_json, to_json};
 pub use lease::Lease;
-pub use lock::{holder, Election, Lock};
+pub use lock::{Election, Lock, holder};
 pub use machine::{EndpointId, Number, Token};
 pub use pipeline::{Completion, Pipeline, Settings, Submission};
 pub use queue::{Job, Queue};

@@ -10,7 +10,7 @@ use std::path::Path;
 use mio::event::Event;
 use mio::net::{TcpStream, UnixStream};
 use mio::{Interest, Registry};
-use protocol::format::{negotiate, Hello, HelloReply};
+use protocol::format::{Hello, HelloReply, negotiate};
 use protocol::frame;
 use protocol::kind::Kind;
 use protocol::reply::{Reason, Reply};
@@ -18,10 +18,10 @@ use protocol::watch::Events;
 use protocol::{ClusterId, RequestId};
 
 use crate::access::Access;
-use crate::denial::{check_login, Denied};
+use crate::denial::{Denied, check_login};
 use crate::machine::ConnectionId;
-use crate::socket::{connect_unix, Socket};
-use crate::transport::{is_not_yet, Transport};
+use crate::socket::{Socket, connect_unix};
+use crate::transport::{Transport, is_not_yet};
 
 type Stream = Transport<Socket<TcpStream, UnixStream>>;
 

@@ -11,7 +11,7 @@ use crate::async_client::AsyncLock;
 use crate::caller::run;
 use crate::client::Client;
 use crate::clock::uptime;
-use crate::coordination::{contenders, POLL_INTERVAL};
+use crate::coordination::{POLL_INTERVAL, contenders};
 use crate::error::Error;
 use crate::lease::Lease;
 use crate::pipeline::Settings;

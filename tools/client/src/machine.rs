@@ -27,7 +27,7 @@ use endpoints::{Endpoints, Link};
 pub use numbering::{Number, SessionName};
 use numbering::{Numbering, Spent, Trace};
 pub(crate) use operation::Pace;
-use operation::{doubled, Operation, Origin};
+use operation::{Operation, Origin, doubled};
 
 /// The state machine that tracks all operations, endpoints and connections of one client.
 ///

@@ -1,7 +1,7 @@
 //! A PEM reader that tolerates common changes made by editors and tools. Nodes use the same reader, so both accept the same files.
 
-use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::PrivateKeyDer;
+use rustls::pki_types::pem::PemObject;
 
 /// Returns all sections of one kind, or an error if there are none. `what` names the kind in errors. Errors never quote the input, which
 /// may be a key.

@@ -5,16 +5,16 @@ use std::io;
 use std::time::{Duration, Instant};
 
 use mio::{Events, Poll};
+use protocol::ClusterId;
 use protocol::reply::Reply;
 use protocol::request::{ReadMode, Request};
-use protocol::ClusterId;
 
 use crate::access::Access;
 use crate::address::check_some_endpoint;
-use crate::driver::{deadline, Driver, Encoded, Origin};
+use crate::driver::{Driver, Encoded, Origin, deadline};
 use crate::error::Error;
 use crate::machine::{EndpointId, Token};
-use crate::names::{Names, NAMES};
+use crate::names::{NAMES, Names};
 
 /// The settings of a client.
 #[derive(Clone, Debug, PartialEq, Eq)]

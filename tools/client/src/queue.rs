@@ -4,8 +4,8 @@ use std::marker::PhantomData;
 use std::time::Duration;
 
 use pollster::block_on;
-use protocol::transaction::{Transaction, TransactionBuilder};
 use protocol::Index;
+use protocol::transaction::{Transaction, TransactionBuilder};
 
 use crate::access::Access;
 use crate::async_client::{AsyncClient, AsyncJob, AsyncQueue};

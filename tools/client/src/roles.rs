@@ -3,7 +3,7 @@
 use protocol::command::Command;
 use protocol::reply::ReplyBody;
 use protocol::request::Request;
-use protocol::roles::{AuthChange, KeyRange, Permission, Role, BOUND_BYTES_MAX};
+use protocol::roles::{AuthChange, BOUND_BYTES_MAX, KeyRange, Permission, Role};
 use protocol::users::Rights;
 
 use crate::caller::Call;

@@ -2,12 +2,12 @@
 
 use std::collections::VecDeque;
 
+use protocol::Index;
 use protocol::reply::{KeyExpiry, Reply, ReplyBody};
 use protocol::request::{self, ReadMode, Request, ViewId};
-use protocol::Index;
 
-use crate::caller::{run, Call, Caller, InOneCluster};
-use crate::client::{owned, Client, Entry};
+use crate::caller::{Call, Caller, InOneCluster, run};
+use crate::client::{Client, Entry, owned};
 use crate::driver::Origin;
 use crate::error::{Cause, Error};
 use crate::machine::EndpointId;

@@ -3,13 +3,13 @@
 
 use std::collections::VecDeque;
 
+use protocol::Index;
 use protocol::reply::{KeyExpiry, Reply, ReplyBody};
 use protocol::request::Request;
 use protocol::timeline::{KeyState, RevisionAt, RevisionSummary, Span};
-use protocol::Index;
 
-use crate::caller::{run, Call, Caller, InOneCluster, Read};
-use crate::client::{owned, Client, Entry};
+use crate::caller::{Call, Caller, InOneCluster, Read, run};
+use crate::client::{Client, Entry, owned};
 use crate::error::Error;
 use crate::text::debug_with_text;
 

@@ -7,7 +7,7 @@ use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, ClientConnection, RootCertStore};
 
-use crate::crypto::{provider, CURVES};
+use crate::crypto::{CURVES, provider};
 use crate::denial::{Denial, Denied};
 use crate::pem;
 

@@ -10,8 +10,8 @@ use protocol::request::Request;
 use protocol::transaction::{Action, Condition, Results, Step, StepResult, Transaction, TransactionBuilder};
 use protocol::{Index, SessionId};
 
-use crate::caller::{if_found, run, Call, Caller, InOneCluster, Read};
-use crate::client::{owned, Client};
+use crate::caller::{Call, Caller, InOneCluster, Read, if_found, run};
+use crate::client::{Client, owned};
 use crate::error::Error;
 
 /// The result of a transaction.

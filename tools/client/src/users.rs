@@ -1,10 +1,10 @@
 //! Users and their permissions.
 
 use protocol::command::Command;
-use protocol::password::{PasswordHash, PASSWORD_BYTES_MAX};
+use protocol::password::{PASSWORD_BYTES_MAX, PasswordHash};
 use protocol::reply::{Effect, ReplyBody, Status};
 use protocol::request::Request;
-use protocol::users::{is_name, Rights, UserAction, UserChange, UserList, NAME_BYTES_MAX, PREFIX_BYTES_MAX};
+use protocol::users::{NAME_BYTES_MAX, PREFIX_BYTES_MAX, Rights, UserAction, UserChange, UserList, is_name};
 
 use crate::caller::Call;
 use crate::client::{Client, Written};

@@ -23,8 +23,8 @@ use crate::client::Entry;
 use crate::denial::Denied;
 use crate::error::Error;
 use crate::reachability;
-use crate::text::{debug_with_text, Text};
-pub(crate) use cursor::{header, reconnect_pause, Cursor, MEMBERS_INTERVAL, SILENCE};
+use crate::text::{Text, debug_with_text};
+pub(crate) use cursor::{Cursor, MEMBERS_INTERVAL, SILENCE, header, reconnect_pause};
 
 /// The range and options of a watch.
 #[derive(Clone, Default, PartialEq, Eq)]

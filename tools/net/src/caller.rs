@@ -6,8 +6,8 @@ use std::time::Duration;
 use front::etcd::messages::{AuthenticateRequest, AuthenticateResponse, RangeRequest, RangeResponse};
 use front::etcd::messages::{ResponseHeader, StatusResponse};
 
-use super::grpc::{path, Channel, Encoder, Method, Received, Status};
-use super::{nanos, Endpoints, Input, ProtocolError, Sockets};
+use super::grpc::{Channel, Encoder, Method, Received, Status, path};
+use super::{Endpoints, Input, ProtocolError, Sockets, nanos};
 
 pub struct Caller {
     sockets: Sockets,
@@ -208,7 +208,7 @@ impl Caller {
             // etcd's own client also goes on without a token if the cluster has no authentication.
             Err(error) if status_of(&error).is_some_and(|status| status.code == Status::FAILED_PRECONDITION) => {}
             Err(error) if status_of(&error).is_some_and(Status::is_denial) => {
-                return Err(io::Error::new(ErrorKind::PermissionDenied, error))
+                return Err(io::Error::new(ErrorKind::PermissionDenied, error));
             }
             Err(error) => return Err(error),
         }

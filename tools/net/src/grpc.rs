@@ -9,8 +9,8 @@ use std::collections::{HashMap, VecDeque};
 use front::etcd::wire::table::Malformed;
 use front::http::hpack::Decoder;
 
-use super::http2::{self, flag, kind, put_frame, setting, Frame, FRAME_BYTES_MAX, HEAD_BYTES, INITIAL_WINDOW};
 use super::ProtocolError;
+use super::http2::{self, FRAME_BYTES_MAX, Frame, HEAD_BYTES, INITIAL_WINDOW, flag, kind, put_frame, setting};
 
 /// The paths of etcd's methods.
 pub mod path {
@@ -362,11 +362,7 @@ impl<T> Channel<T> {
 impl<T> Call<T> {
     /// The flags of the DATA frame that completes a message.
     fn last_flags(&self) -> u8 {
-        if self.is_unary {
-            flag::END_STREAM
-        } else {
-            0
-        }
+        if self.is_unary { flag::END_STREAM } else { 0 }
     }
 
     fn take_messages(&mut self, content: &[u8], deliver: Deliver<'_, T>) -> Result<(), ProtocolError> {

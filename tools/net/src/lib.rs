@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use client::{Access, Address};
 
-pub use caller::{status_of, Caller};
+pub use caller::{Caller, status_of};
 pub use page::Page;
 pub use sockets::{Input, Sockets};
 

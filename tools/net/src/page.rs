@@ -2,7 +2,7 @@
 
 use std::io::{self, ErrorKind};
 
-use super::{nanos, Endpoints, Sockets};
+use super::{Endpoints, Sockets, nanos};
 
 /// A page is cut after about this many bytes.
 const PAGE_BYTES_MAX: usize = 4 << 20;

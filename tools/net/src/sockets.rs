@@ -13,10 +13,10 @@ use client::{Access, Transport};
 use mio::net::{TcpListener, TcpStream};
 use mio::unix::SourceFd;
 use mio::{Events, Interest, Poll, Token};
-use rustix::time::{timerfd_create, timerfd_settime, Itimerspec, Timespec};
+use rustix::time::{Itimerspec, Timespec, timerfd_create, timerfd_settime};
 use rustix::time::{TimerfdClockId, TimerfdFlags, TimerfdTimerFlags};
 
-use super::{nanos, Endpoints};
+use super::{Endpoints, nanos};
 
 pub struct Sockets {
     poll: Poll,

@@ -1,7 +1,7 @@
 //! The etcd protocol: calls of Put and Range, multiplexed on one HTTP/2 connection.
 
 use front::etcd::messages::{PutRequest, RangeRequest, RangeResponse};
-use net::grpc::{path, Channel, Method, Received};
+use net::grpc::{Channel, Method, Received, path};
 
 use super::{Answer, Dialect, Protocol, ProtocolError, Replies, Request, SINGLE_KEY_KINDS};
 use crate::load::workload::Kind;
@@ -65,7 +65,7 @@ impl Dialect for Etcd {
 mod tests {
     use super::*;
     use net::for_tests::{put_trailers, with_prefix};
-    use net::http2::{flag, kind, put_frame, put_settings, Frame, INITIAL_WINDOW, PREFACE};
+    use net::http2::{Frame, INITIAL_WINDOW, PREFACE, flag, kind, put_frame, put_settings};
 
     fn opened() -> (Etcd, Vec<u8>) {
         let (mut out, mut incoming) = (Vec::new(), Vec::new());

@@ -3,14 +3,14 @@
 use std::collections::VecDeque;
 
 use front::etcd::messages::{LeaseId, LeaseResponse};
-use net::grpc::{path, Channel, Method, Status};
+use net::grpc::{Channel, Method, Status, path};
+use protocol::RequestId;
 use protocol::command::{Command, Leases};
 use protocol::request::{Request as Wire, RequestHeader};
-use protocol::RequestId;
 
 use super::raftkv::Raftkv;
 use super::{Answer, Dialect, Protocol, ProtocolError, Replies, Request};
-use crate::load::workload::{number_of_key, Kind};
+use crate::load::workload::{Kind, number_of_key};
 
 pub static RAFTKV_KEEP_ALIVE: Protocol = Protocol {
     kinds: &[Kind::Update],

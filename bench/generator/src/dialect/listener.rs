@@ -4,15 +4,15 @@ use std::collections::BTreeSet;
 
 use client::Access;
 use front::etcd::messages::{WatchCreateRequest, WatchRequest, WatchResponse};
-use net::grpc::{path, Channel, Method};
+use net::grpc::{Channel, Method, path};
+use protocol::RequestId;
 use protocol::frame;
 use protocol::kind::Kind;
 use protocol::reply::Reply;
 use protocol::request::{Request, RequestHeader};
 use protocol::watch::{Part, Watch};
-use protocol::RequestId;
 
-use super::raftkv::{Raftkv, FRAME_BYTES_MAX};
+use super::raftkv::{FRAME_BYTES_MAX, Raftkv};
 use super::{Dialect, ProtocolError};
 
 /// Counts of the events that one connection has received.
@@ -116,8 +116,8 @@ impl Listener for EtcdListener {
 
 #[cfg(test)]
 mod tests {
-    use protocol::watch::{Change, Events, Happened};
     use protocol::Index;
+    use protocol::watch::{Change, Events, Happened};
 
     use super::*;
     use net::http2::{flag, kind, put_frame, put_settings};

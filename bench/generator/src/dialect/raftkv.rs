@@ -1,12 +1,12 @@
 //! The raftkv protocol, without sessions: a lost request counts as failed and is not retried.
 
 use client::Access;
+use protocol::RequestId;
 use protocol::command::Command;
-use protocol::format::{negotiate, Hello, HelloReply};
+use protocol::format::{Hello, HelloReply, negotiate};
 use protocol::frame::{self, Frame};
 use protocol::reply::{Reason, Reply, ReplyBody, Status};
 use protocol::request::{Request as Frames, RequestHeader, Scan, ViewId};
-use protocol::RequestId;
 
 use super::{Answer, Dialect, Protocol, ProtocolError, Replies, Request};
 use crate::load::workload::Kind;

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use front::etcd::messages::{CompactionRequest, DeleteRangeRequest, KeyValue, LeaseGrantRequest};
 use front::etcd::messages::{LeaseId, RangeRequest, RangeResponse, RequestOp, ResponseOp, TxnRequest, TxnResponse};
-use net::grpc::{path, Status};
-use net::{status_of, Caller, Endpoints};
+use net::grpc::{Status, path};
+use net::{Caller, Endpoints, status_of};
 
 use super::objects::{Objects, Slots, Stamp};
-use super::plan::{Plan, Resource, API_SERVERS, EVENTS_PER_LEASE, EVENT_LIFE, RESOURCES};
-use crate::messages::{revision_in, Operation, Put};
+use super::plan::{API_SERVERS, EVENT_LIFE, EVENTS_PER_LEASE, Plan, RESOURCES, Resource};
+use crate::messages::{Operation, Put, revision_in};
 use crate::progress::{Progress, Whole};
 use crate::random::Random;
 use crate::{interrupt, threads};

@@ -5,8 +5,8 @@
 
 use protocol::keys::prefix_end;
 
-use super::plan::{Plan, Resource, API_SERVERS};
-use crate::random::{mix, Random};
+use super::plan::{API_SERVERS, Plan, Resource};
+use crate::random::{Random, mix};
 
 /// The state of a slot.
 #[derive(Clone, Copy, Debug)]

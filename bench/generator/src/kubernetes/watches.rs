@@ -4,10 +4,10 @@ use std::io::{self, ErrorKind};
 use std::time::{Duration, Instant};
 
 use front::etcd::messages::{PutRequest, WatchCreateRequest, WatchRequest, WatchResponse};
-use net::grpc::{path, printable, Status};
 use net::Caller;
+use net::grpc::{Status, path, printable};
 
-use super::dataset::{until_interrupted, Dataset};
+use super::dataset::{Dataset, until_interrupted};
 use super::objects::Stamp;
 use super::plan::Resource;
 use crate::interrupt;

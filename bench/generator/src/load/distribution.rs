@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use clap::ValueEnum;
 
 use crate::load::workload::Fresh;
-use crate::random::{mix, Random};
+use crate::random::{Random, mix};
 
 /// How requests are distributed over the key set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -112,8 +112,8 @@ impl Zipf {
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeMap;
-    use std::sync::atomic::AtomicU64;
     use std::sync::Arc;
+    use std::sync::atomic::AtomicU64;
 
     use super::*;
 

@@ -7,11 +7,11 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
-use net::{nanos, resolve, Input, Sockets};
+use net::{Input, Sockets, nanos, resolve};
 use slab::Slab;
 
 use super::measured::Measured;
-use super::workload::{put_key, put_prefixed_key, Generator, Kind, RequestSpec};
+use super::workload::{Generator, Kind, RequestSpec, put_key, put_prefixed_key};
 use super::{Load, Target};
 use crate::dialect::{Answer, Dialect, Replies, Request};
 use crate::interrupt;

@@ -14,14 +14,14 @@ pub mod workload;
 use std::fmt;
 use std::io::{self, ErrorKind};
 use std::str::FromStr;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use crate::dialect::Protocol;
-use crate::machine::process::{raise_file_limit, Monitored, Usage};
+use crate::machine::process::{Monitored, Usage, raise_file_limit};
 use crate::progress::{Progress, Whole};
-use crate::random::{mix, Random};
+use crate::random::{Random, mix};
 use crate::{interrupt, threads};
 use distribution::{Distribution, Spread};
 use measured::Measured;

@@ -3,7 +3,7 @@
 use std::io::{self, ErrorKind};
 use std::time::{Duration, Instant};
 
-use net::{nanos, Endpoints, Sockets};
+use net::{Endpoints, Sockets, nanos};
 
 use super::workload::Kind;
 use crate::dialect::{Answer, Dialect, Protocol, Request};
@@ -81,7 +81,7 @@ mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering};
 
     use super::*;
-    use crate::load::tests::{echo, server, silent, ECHO, REDIRECT};
+    use crate::load::tests::{ECHO, REDIRECT, echo, server, silent};
 
     const LONG: Duration = Duration::from_secs(30);
 

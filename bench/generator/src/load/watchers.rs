@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use net::{nanos, Endpoints, Sockets};
+use net::{Endpoints, Sockets, nanos};
 
 use crate::dialect::{EtcdListener, Listener, RaftkvListener, WatchCounts};
 use crate::threads;

@@ -1,12 +1,12 @@
 //! Request generation: the mix of request kinds, the choice of keys and the value sizes.
 
 use std::str::FromStr;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use crate::load::distribution::Distribution;
-use crate::load::{Prefix, PREFIX_BYTES};
-use crate::random::{mix, Random};
+use crate::load::{PREFIX_BYTES, Prefix};
+use crate::random::{Random, mix};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
@@ -97,11 +97,7 @@ impl From<u32> for ValueBytes {
 
 impl std::fmt::Display for ValueBytes {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        if self.min == self.max {
-            write!(f, "{}", self.min)
-        } else {
-            write!(f, "{}..{}", self.min, self.max)
-        }
+        if self.min == self.max { write!(f, "{}", self.min) } else { write!(f, "{}..{}", self.min, self.max) }
     }
 }
 

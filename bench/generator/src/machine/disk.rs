@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 use net::nanos;
 use serde_json::json;
 
-use super::process;
 use super::Limit;
+use super::process;
 use crate::latencies::Latencies;
 use crate::threads;
 

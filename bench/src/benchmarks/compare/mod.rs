@@ -17,11 +17,11 @@ use generator::load::workload::Kind;
 use generator::load::{Concurrency, Load, Run};
 use generator::machine::stolen::{self, DISTURBED_PERCENT};
 
-use crate::args::{parse_seconds, Shape, ShapeArgs};
+use crate::args::{Shape, ShapeArgs, parse_seconds};
 use crate::report::{Output, Series};
 use crate::results::{Report, STOLEN};
 use crate::rounds::Rounds;
-use crate::stores::{scratch, Peer};
+use crate::stores::{Peer, scratch};
 
 #[derive(clap::Args, Clone, Debug)]
 pub(crate) struct Args {

@@ -1,9 +1,9 @@
 //! Text and JSON output of a comparison.
 
-use serde_json::{json, Value};
+use serde_json::{Value, json};
 
-use super::{goals, Comparison, Side};
-use crate::report::{wrap, Output, Series, Table};
+use super::{Comparison, Side, goals};
+use crate::report::{Output, Series, Table, wrap};
 use crate::results::{FAILED, FLUSHES, P50, P99, PER_SECOND, RESIDENT, SERVER_CPU};
 
 pub(super) fn output(compared: &[Comparison], with_goals: bool) -> Output {

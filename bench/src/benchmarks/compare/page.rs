@@ -7,7 +7,7 @@ use generator::load::Load;
 
 use super::{Comparison, Side};
 use crate::report::html::bars::{self, Bar, Group};
-use crate::report::html::{escaped, grouped, latency_charts, latency_line, short, time, Page};
+use crate::report::html::{Page, escaped, grouped, latency_charts, latency_line, short, time};
 use crate::report::{Figure, Table};
 use crate::results::{DRIVER_CPU, FLUSHES, P50, P99, P999, PER_SECOND, RESIDENT, SERVER_CPU, STOLEN};
 use crate::stores::Peer;

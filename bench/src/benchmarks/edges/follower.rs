@@ -10,8 +10,8 @@ use generator::machine::process::{peak_resident, resident};
 use generator::threads;
 use rustix::process::Signal;
 
-use super::found::Found;
 use super::Bench;
+use super::found::Found;
 
 /// How long the throttled node is suspended in every period of 100 ms.
 const SUSPENDED: Duration = Duration::from_millis(90);

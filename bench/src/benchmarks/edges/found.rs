@@ -1,9 +1,9 @@
 //! Results of the edge cases, and their text and JSON output.
 
-use serde_json::{json, Value};
+use serde_json::{Value, json};
 
-use crate::report::{wrap, Figures, Output, Series, Table};
-use crate::results::{Report, FAILED, MAX, P50, P99, P999, PER_SECOND, RESIDENT, SERVER_CPU};
+use crate::report::{Figures, Output, Series, Table, wrap};
+use crate::results::{FAILED, MAX, P50, P99, P999, PER_SECOND, RESIDENT, Report, SERVER_CPU};
 
 #[derive(Default)]
 pub(super) struct Found {

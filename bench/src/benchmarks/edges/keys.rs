@@ -3,12 +3,12 @@
 use std::io;
 use std::time::Instant;
 
-use generator::load::workload::{Kind, Mix};
 use generator::load::Load;
+use generator::load::workload::{Kind, Mix};
 use generator::machine::process::resident;
 
-use super::found::Found;
 use super::Bench;
+use super::found::Found;
 use crate::results::Report;
 
 /// The key and value sizes for which memory use is reported.

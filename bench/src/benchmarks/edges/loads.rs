@@ -2,9 +2,9 @@
 
 use std::io;
 
+use generator::load::Load;
 use generator::load::distribution::Spread;
 use generator::load::workload::{Kind, Mix};
-use generator::load::Load;
 
 use super::found::Found;
 use super::{Bench, Edge};

@@ -18,7 +18,7 @@ use generator::machine::process::{peak_resident, raise_file_limit};
 use crate::args::{name_of, parse_duration, parse_seconds};
 use crate::report::Output;
 use crate::results::Report;
-use crate::stores::{scratch, Cluster, Peer};
+use crate::stores::{Cluster, Peer, scratch};
 use found::Found;
 
 #[derive(clap::Args, Clone, Debug)]

@@ -1,11 +1,11 @@
 //! A background load that runs until other work completes.
 
 use std::io;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use generator::dialect::{Protocol, ETCD_KEEP_ALIVE, RAFTKV_KEEP_ALIVE};
+use generator::dialect::{ETCD_KEEP_ALIVE, Protocol, RAFTKV_KEEP_ALIVE};
 use generator::load::workload::Generator;
 use generator::load::{Load, Run, Target};
 use generator::threads;

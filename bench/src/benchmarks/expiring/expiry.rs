@@ -9,7 +9,7 @@ use generator::load::watchers::Watchers;
 
 use super::background::Background;
 use super::setup::write_expiring;
-use super::{Phase, SharedArgs, PUT_KEYS};
+use super::{PUT_KEYS, Phase, SharedArgs};
 use crate::report::{Figures, Output};
 use crate::stores::Peer;
 

@@ -4,10 +4,10 @@ use std::io;
 use std::time::{Duration, Instant};
 
 use super::background::Background;
-use super::{setup, Phase, SharedArgs};
+use super::{Phase, SharedArgs, setup};
 use crate::args::parse_duration;
 use crate::report::{Figures, Output};
-use crate::results::{figures_of, SERVER_CPU};
+use crate::results::{SERVER_CPU, figures_of};
 use crate::stores::Peer;
 
 #[derive(clap::Args, Clone, Debug)]

@@ -11,12 +11,12 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use generator::load::{Load, Run};
-use serde_json::{json, Value};
+use serde_json::{Value, json};
 
 use crate::args::parse_duration;
-use crate::report::{legend, Figure, Figures, Output, Series, Table};
+use crate::report::{Figure, Figures, Output, Series, Table, legend};
 use crate::rounds::Rounds;
-use crate::stores::{scratch, Cluster, Peer};
+use crate::stores::{Cluster, Peer, scratch};
 
 /// Flags that `raftkv bench expiry` and `raftkv bench sessions` share.
 #[derive(clap::Args, Clone, Debug)]

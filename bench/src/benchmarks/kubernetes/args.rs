@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::value_parser;
-use generator::kubernetes::plan::{events_of, pods_of, rate_of, Pace, Plan, COMPACTION_INTERVAL};
-use serde_json::{json, Value};
+use generator::kubernetes::plan::{COMPACTION_INTERVAL, Pace, Plan, events_of, pods_of, rate_of};
+use serde_json::{Value, json};
 
 use super::cases::Case;
 use super::report::SIDES_MAX;

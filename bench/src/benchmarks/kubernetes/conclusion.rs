@@ -1,7 +1,7 @@
 //! The answer to "will it carry my cluster?".
 
 use generator::kubernetes::load::Tally;
-use generator::kubernetes::plan::{rate_of, Pace, Plan};
+use generator::kubernetes::plan::{Pace, Plan, rate_of};
 
 /// The answers, from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -16,14 +16,14 @@ use std::time::Instant;
 use generator::interrupt;
 use generator::kubernetes::dataset::Dataset;
 use generator::kubernetes::plan::Plan;
-use generator::machine::process::{available_memory, raise_file_limit, Monitored};
+use generator::machine::process::{Monitored, available_memory, raise_file_limit};
 use net::Endpoints;
 use protocol::reply::Effect;
 
 pub(crate) use args::{Args, EXAMPLES};
 
 use crate::rounds::Rounds;
-use crate::stores::{scratch, Cluster};
+use crate::stores::{Cluster, scratch};
 use crate::{Environment, FAILED, NOT_STARTED};
 use cases::Case;
 use report::{Outcome, Side};

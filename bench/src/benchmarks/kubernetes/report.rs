@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde_json::{json, Value};
+use serde_json::{Value, json};
 
 use super::conclusion::Conclusion;
-use crate::report::{wrap, Figure, Figures, Output, Series, Table};
+use crate::report::{Figure, Figures, Output, Series, Table, wrap};
 
 /// The result of one run, in a form that all cases share.
 #[derive(Default)]

@@ -4,7 +4,7 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
-use crate::stores::{program, Peer, Store};
+use crate::stores::{Peer, Store, program};
 
 /// A store as the command line names it: `raftkv`, `etcd` or the path of a program, and `:plain` for no TLS.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -13,10 +13,10 @@ use generator::load::workload::{Kind, Mix};
 use generator::load::{Concurrency, Load, Target};
 
 use crate::args::ShapeArgs;
-use crate::report::{html, Output};
+use crate::report::{Output, html};
 use crate::results::Report;
 use crate::rounds::Rounds;
-use crate::stores::{scratch, Cluster, Peer};
+use crate::stores::{Cluster, Peer, scratch};
 
 #[derive(clap::Args, Clone, Debug)]
 pub(crate) struct Args {

@@ -3,13 +3,13 @@
 use std::path::Path;
 
 use generator::machine::stolen;
-use serde_json::{json, Value};
+use serde_json::{Value, json};
 
-use super::{keeps_up, Curve, KEEPS_UP};
+use super::{Curve, KEEPS_UP, keeps_up};
 use crate::machine;
-use crate::report::html::{escaped, side_by_side, svg_document, Line, Lines, Page, Scale};
-use crate::report::{wrap, Figure, Output, Series, Table};
-use crate::results::{Report, FAILED, LATENESS, MAX, P50, P99, P999, PER_SECOND, SERVER_CPU, STOLEN};
+use crate::report::html::{Line, Lines, Page, Scale, escaped, side_by_side, svg_document};
+use crate::report::{Figure, Output, Series, Table, wrap};
+use crate::results::{FAILED, LATENESS, MAX, P50, P99, P999, PER_SECOND, Report, SERVER_CPU, STOLEN};
 
 const LATENCY_MEANS: &str = "Latency counts from when a request was due.";
 const LATENESS_MEANS: &str = "late p99: the generator's own delay in sending, which is part of it.";

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use super::escaped;
-use super::scale::{short, time, Axis, Scale};
+use super::scale::{Axis, Scale, short, time};
 
 pub(crate) struct Lines {
     pub(crate) title: String,

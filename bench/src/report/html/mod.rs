@@ -13,8 +13,8 @@ use generator::machine::stages::Stages;
 use super::Figure;
 use crate::machine;
 use bars::{Bar, Group};
-pub(crate) use lines::{side_by_side, svg_document, Line, Lines};
-pub(crate) use scale::{grouped, short, time, Scale};
+pub(crate) use lines::{Line, Lines, side_by_side, svg_document};
+pub(crate) use scale::{Scale, grouped, short, time};
 
 /// An HTML report being built.
 pub(crate) struct Page {

@@ -7,10 +7,11 @@ use bytes::Bytes;
 use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::*;
+use raftkv_protocol::UserId;
 use raftkv_protocol::command::{Batch, BatchBuilder, Command, Operation};
 use raftkv_protocol::error::{ChainError, DecodeError, FrameError};
 use raftkv_protocol::format::{ClusterIdentity, Hello, HelloReply, Life, Member, Purpose, Refusal};
-use raftkv_protocol::frame::{split, Frame};
+use raftkv_protocol::frame::{Frame, split};
 use raftkv_protocol::history::{HistoryAction, HistoryStatus, Versions};
 use raftkv_protocol::kind::{Group, Kind};
 use raftkv_protocol::members::{MemberAction, MemberChange, MemberState, Members, Vote, WaitingNode};
@@ -28,7 +29,6 @@ use raftkv_protocol::transaction::{
 };
 use raftkv_protocol::users::{Grant, Rights, User, UserList};
 use raftkv_protocol::watch::{Change, Events, Happened, Part, Start, Watch};
-use raftkv_protocol::UserId;
 use raftkv_protocol::*;
 
 mod changes;

@@ -2,7 +2,7 @@
 
 use super::*;
 use raftkv_protocol::forward::{ForwardResult, Write};
-use raftkv_protocol::message::{Attachment, Capacity, DigestCheck, DIGEST_BITS};
+use raftkv_protocol::message::{Attachment, Capacity, DIGEST_BITS, DigestCheck};
 use raftkv_protocol::reply::Reason;
 use raftkv_protocol::transaction::StepResult;
 use raftkv_protocol::{Sequence, SessionId, UserId};

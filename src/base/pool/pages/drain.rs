@@ -9,7 +9,7 @@
 
 use std::ptr::NonNull;
 
-use super::{charge, slab_blocks, span_of, Pages, Slab, Span, CLASSES, CLASS_BYTES_MAX, PAGES};
+use super::{CLASS_BYTES_MAX, CLASSES, PAGES, Pages, Slab, Span, charge, slab_blocks, span_of};
 use crate::pool::{DrainingSpans, SPAN_BYTES};
 
 /// The most spans that are drained at once. Closing or opening this many takes about a millisecond.

@@ -18,7 +18,7 @@ use storage::snapshot::{ForeignKey, ForeignState, ForeignVersion};
 
 use super::bolt::{File, Hash, ReadAt, ReadError};
 use super::key_index::{KeyIndex, Latest};
-use super::recent::{size_of_change, Change, CompactedWrites, RecentChanges, RULE_VERSION};
+use super::recent::{Change, CompactedWrites, RULE_VERSION, RecentChanges, size_of_change};
 use super::records::{Place, Record, Records};
 use super::{Footprint, Obstacle};
 use crate::limits::MOVED_HISTORY_BYTES_MAX;

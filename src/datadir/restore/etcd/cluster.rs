@@ -46,21 +46,13 @@ impl StoredCluster {
 impl StoredMember {
     /// Returns the name, or the id of a member that has not started.
     pub fn label(&self) -> String {
-        if self.name.is_empty() {
-            format!("{:x}", self.id)
-        } else {
-            self.name.clone()
-        }
+        if self.name.is_empty() { format!("{:x}", self.id) } else { self.name.clone() }
     }
 }
 
 impl Alarm {
     pub fn freeze(&self) -> Option<Freeze> {
-        if let Alarm::Freeze(freeze) = self {
-            Some(*freeze)
-        } else {
-            None
-        }
+        if let Alarm::Freeze(freeze) = self { Some(*freeze) } else { None }
     }
 
     pub fn of(kind: Option<AlarmType>, member_id: u64) -> Alarm {

@@ -19,17 +19,17 @@ use base::disk::{Disk, File};
 use engine::replica;
 use kv::Store;
 use protocol::{Index, LogTime};
-use serde_json::{json, Value};
+use serde_json::{Value, json};
 use storage::snapshot::Backup;
 
-use super::bolt::Writer;
 use super::JUMP_MAX;
+use super::bolt::Writer;
 use crate::limits::{MOVED_HISTORY_BYTES_MAX, RESTORE_ETCD_REVISIONS_SKIPPED};
 use crate::restore::RestoreError;
 use auth::Auth;
 pub use error::ConvertError;
 pub use keys::KeptHistory;
-use keys::{position, Keys};
+use keys::{Keys, position};
 use leases::Leases;
 use progress::Progress;
 

@@ -7,7 +7,7 @@ use std::path::Path;
 use base::disk::Disk;
 use base::limits::memory::{Budgets, SMALL_MEMORY_BYTES};
 use base::pool::{block_bytes, charged_bytes};
-use kv::{expiry_bytes, REMOVAL_BYTES, SESSION_BYTES};
+use kv::{REMOVAL_BYTES, SESSION_BYTES, expiry_bytes};
 use storage::limits::LOG_RESERVE_BYTES;
 use storage::snapshot::ForeignState;
 

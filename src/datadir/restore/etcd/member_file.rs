@@ -11,11 +11,11 @@ use storage::snapshot::{ForeignChange, ForeignOutline, ForeignWriter};
 use super::bolt::{self, Hash, ReadError};
 use super::buckets::{self, Contents, Scope};
 use super::key_index::KeyIndex;
-use super::recent::{Change, RecentChanges, RULE_VERSION};
+use super::recent::{Change, RULE_VERSION, RecentChanges};
 use super::records::{Record, Records};
-use super::{unreadable, with_progress, NodeLimits};
+use super::{NodeLimits, unreadable, with_progress};
 use crate::data_directory::DataDirectory;
-use crate::restore::{write_meta, NewNode, RestoreError};
+use crate::restore::{NewNode, RestoreError, write_meta};
 
 /// A member's own file that has been checked, and whose state fits the node. The caller holds etcd's lock on it.
 pub(crate) struct FrozenFile {

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use serde_json::{json, Value};
+use serde_json::{Value, json};
 
 /// One finding of a check. A warning has the same parts.
 #[derive(Clone, Debug, PartialEq, Eq)]

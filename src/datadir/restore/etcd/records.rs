@@ -5,11 +5,11 @@
 
 use front::etcd::messages::KeyValue;
 use kv::limits::SNAPSHOT_BLOCK_KEYS;
-use protocol::reply::Versioned;
 use protocol::Index;
+use protocol::reply::Versioned;
 use storage::snapshot::ForeignVersion;
 
-use super::bolt::{front, ReadAt, ReadError};
+use super::bolt::{ReadAt, ReadError, front};
 use crate::limits::ETCD_BATCH_BYTES;
 
 /// Copying this many unwanted bytes takes about as long as another system call.

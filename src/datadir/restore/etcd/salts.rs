@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use front::etcd::messages;
-use ring::digest::{digest, Digest, SHA256, SHA512};
+use ring::digest::{Digest, SHA256, SHA512, digest};
 
 use super::bolt::ReadError;
 

@@ -5,12 +5,12 @@ use std::fmt;
 
 use kv::Users;
 use protocol::Index;
-use serde_json::{json, Value};
+use serde_json::{Value, json};
 use storage::snapshot::ForeignState;
 
 use super::bolt::{File, Hash, ReadAt, ReadError};
 use super::buckets::{self, Contents, Scope};
-use super::{cluster, Footprint, KeysDigest, MovedHistory, NodeLimits, Obstacle, ReadArgs, StoredCluster};
+use super::{Footprint, KeysDigest, MovedHistory, NodeLimits, Obstacle, ReadArgs, StoredCluster, cluster};
 
 /// The result of checking a file.
 #[derive(Debug)]

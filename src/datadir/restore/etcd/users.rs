@@ -2,11 +2,11 @@
 //! cluster without it would admit too many clients, or too few.
 
 use front::etcd::messages::{self, UserAddOptions};
-use kv::limits::{ROLES_MAX, ROLES_PER_USER_MAX, USERS_BYTES_MAX, USERS_MAX};
 use kv::Users;
-use protocol::password::{PasswordHash, BCRYPT_COSTS};
-use protocol::roles::{KeyRange, Permission, Role, ROOT_NAME};
-use protocol::users::{is_name, Account, User, UserTable, DEFAULT_NAME, NAME_BYTES_MAX};
+use kv::limits::{ROLES_MAX, ROLES_PER_USER_MAX, USERS_BYTES_MAX, USERS_MAX};
+use protocol::password::{BCRYPT_COSTS, PasswordHash};
+use protocol::roles::{KeyRange, Permission, ROOT_NAME, Role};
+use protocol::users::{Account, DEFAULT_NAME, NAME_BYTES_MAX, User, UserTable, is_name};
 use protocol::{Index, UserId};
 
 use super::bolt::{File, ReadError};

@@ -3,9 +3,9 @@
 use base::limits::{LARGE_VALUE_BYTES_MAX, STORED_VALUE_BYTES_MAX};
 use base::random::SplitMix64;
 use kv::{Found, Store};
+use protocol::Index;
 use protocol::history::HISTORY_LEVEL;
 use protocol::transaction::LARGE_LEVEL;
-use protocol::Index;
 
 use super::*;
 use crate::limits::MOVED_HISTORY_BYTES_MAX;

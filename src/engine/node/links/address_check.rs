@@ -4,12 +4,12 @@
 //! losing its data, and it cannot connect with a second member of its kind.
 
 use base::time::{Span, Time};
-use protocol::format::{Hello, HelloReply, Member};
 use protocol::NodeId;
+use protocol::format::{Hello, HelloReply, Member};
 
 use super::{LinkAction, Links, Target};
 use crate::limits;
-use crate::replica::{is_known_by_url, Input, Replica};
+use crate::replica::{Input, Replica, is_known_by_url};
 
 /// The check of one connected member. It begins anew when the member's addresses change.
 #[derive(Debug)]

@@ -189,7 +189,7 @@ impl<K: Copy + Ord> Links<K> {
                     State::Copy
                 }
                 (State::Open(since), Probed::Silent) if now.since(since) < Span::millis(limits::PEER_MOVED_MS) => {
-                    continue
+                    continue;
                 }
                 (State::Open(_), _) => State::Upheld(now),
                 (State::Upheld(_) | State::Copy, _) => continue,

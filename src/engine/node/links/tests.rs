@@ -198,7 +198,7 @@ fn a_caller_that_keeps_refusing_this_node_does_not_put_off_its_own_call_c32() {
 #[test]
 fn a_snapshot_is_also_fetched_at_the_address_that_was_dialled() {
     let mut rig = Rig::new();
-    assert_eq!(rig.dial(Target::Join(0), rig.hello(0, 1)).1 .1, LinkAction::Up { node: NodeId(0), instead_of: None });
+    assert_eq!(rig.dial(Target::Join(0), rig.hello(0, 1)).1.1, LinkAction::Up { node: NodeId(0), instead_of: None });
     let (Member { id: from, incarnation, .. }, term) = (member(0), Term(1));
     let offer = SnapshotOffer { last: EntryId { term, index: Index(10) }, chain: Chain(77), bytes: 4711 };
     let fail_to_fetch = |_| {
@@ -271,7 +271,7 @@ fn the_original_is_the_process_at_the_recorded_address_c77() {
     rig.now += Span::secs(100);
     let (_, answer) = rig.accept(elsewhere(&rig, 4));
     assert!(refusal(&answer).contains("is a copy, and the original runs"), "it stays out while the original is away");
-    assert!(matches!(rig.dial(Target::Node(NodeId(2)), rig.hello(2, 3)).1 .1, LinkAction::Up { .. }));
+    assert!(matches!(rig.dial(Target::Node(NodeId(2)), rig.hello(2, 3)).1.1, LinkAction::Up { .. }));
 }
 
 /// The connecting process advertises the recorded address, so it is either the restarted member or a clone of the member's machine.
@@ -323,7 +323,7 @@ fn of_two_processes_the_one_that_answers_stays_whoever_called_first_c77() {
         assert_eq!(rig.links.late(rig.now).contains(&key), first != 3, "the caller closes the copy's connection");
         assert!(refusal(&rig.accept(rig.hello(2, 4)).1).contains("is a copy"));
         rig.now += Span::secs(10);
-        assert!(matches!(rig.dial(Target::Node(NodeId(2)), rig.hello(2, 3)).1 .1, LinkAction::Up { .. }));
+        assert!(matches!(rig.dial(Target::Node(NodeId(2)), rig.hello(2, 3)).1.1, LinkAction::Up { .. }));
     }
 }
 
@@ -353,13 +353,13 @@ fn a_process_has_moved_once_the_recorded_address_refuses_or_stays_silent_c77() {
             rig.links.dial_failed(rig.now, ORIGINAL);
             rig.now += Span::millis(2_600);
         }
-        assert!(matches!(rig.accept(elsewhere(&rig, 4)).1 .1, LinkAction::Up { .. }));
+        assert!(matches!(rig.accept(elsewhere(&rig, 4)).1.1, LinkAction::Up { .. }));
     }
     let mut rig = Rig::new();
     rig.accept(elsewhere(&rig, 4));
     rig.calls();
     rig.dial(ORIGINAL, Hello { incarnation: Incarnation(9), ..rig.hello(2, 1) });
-    assert!(matches!(rig.accept(elsewhere(&rig, 4)).1 .1, LinkAction::Up { .. }), "another disk is there");
+    assert!(matches!(rig.accept(elsewhere(&rig, 4)).1.1, LinkAction::Up { .. }), "another disk is there");
 }
 
 impl Rig {
@@ -388,7 +388,7 @@ fn a_member_is_dialled_at_each_of_its_peer_urls_c176() {
     rig.dial(target, rig.hello(0, 1));
     assert_eq!(rig.next_call(target), "other:2", "another node has answered");
     // No leader has accepted this process, so it is admitted at once only at a recorded address.
-    assert!(matches!(rig.dial(target, rig.hello(2, 4)).1 .1, LinkAction::Up { .. }));
+    assert!(matches!(rig.dial(target, rig.hello(2, 4)).1.1, LinkAction::Up { .. }));
 }
 
 #[test]

@@ -44,7 +44,7 @@ impl Clock {
 
     /// Milliseconds since 1970.
     pub fn wall(&self, now: Time) -> LogTime {
-        LogTime(self.reading.0 .0.saturating_add(now.since(self.reading.1).as_millis()))
+        LogTime(self.reading.0.0.saturating_add(now.since(self.reading.1).as_millis()))
     }
 
     /// Records the offset of an applied entry that logs the time.

@@ -19,7 +19,7 @@ use std::collections::BTreeMap;
 use base::sabotage;
 use base::time::{Span, Time};
 use protocol::command::Command;
-use protocol::downtime::{ClockReport, Estimate, DOWNTIME_LEVEL, NO_OFFSET};
+use protocol::downtime::{ClockReport, DOWNTIME_LEVEL, Estimate, NO_OFFSET};
 use protocol::format::{Hello, Member};
 use protocol::{EntryId, EntryKind, Index, LogTime, NodeId, Term};
 use raft::Proposal;

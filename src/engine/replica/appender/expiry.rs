@@ -2,8 +2,8 @@
 //! pending, it also logs the time periodically (C-51).
 
 use base::time::{Span, Time};
-use kv::sessions::LeaseTimes;
 use kv::Store;
+use kv::sessions::LeaseTimes;
 use protocol::command::Command;
 use protocol::configuration::RECORDED_LEVEL;
 use protocol::{EntryId, EntryKind, Index, LogTime, Sequence};

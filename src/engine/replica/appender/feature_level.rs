@@ -2,8 +2,8 @@
 
 use base::sabotage;
 use base::time::Time;
-use protocol::configuration::Configuration;
 use protocol::BASE_LEVEL;
+use protocol::configuration::Configuration;
 
 use super::Appender;
 

@@ -16,7 +16,7 @@ use protocol::{Entry, EntryHeader, EntryKind, Index};
 use raft::AFTER_TRANSFER;
 
 use super::appender::LogRules;
-use super::memory::{stop_for_shed_history, Memory};
+use super::memory::{Memory, stop_for_shed_history};
 use super::{Effects, Settings, Stop, WriteResult};
 use crate::limits;
 

@@ -20,7 +20,7 @@ use protocol::disk::{DiskReport, MemberVolume, Probing};
 use protocol::format::Member;
 use protocol::message::Capacity;
 use protocol::{Index, NodeId};
-use raft::{lacks_space, Append, AppendSequence, Raft};
+use raft::{Append, AppendSequence, Raft, lacks_space};
 
 use self::probes::DiskProbes;
 use self::slow_syncs::SlowSyncs;

@@ -9,8 +9,8 @@ use std::collections::BTreeSet;
 use std::mem::take;
 
 use base::time::{Span, Time};
-use protocol::disk::{DiskReport, Probing};
 use protocol::NodeId;
+use protocol::disk::{DiskReport, Probing};
 use raft::Raft;
 
 use super::{Disks, OVERDUE};

@@ -5,8 +5,8 @@
 
 use base::time::{Span, Time};
 
-use crate::replica::published::slow_disk_note;
 use crate::replica::Effects;
+use crate::replica::published::slow_disk_note;
 
 const SLOW: Span = Span::millis(raft::limits::SLOW_MS);
 /// The number of consecutive slow syncs from which a disk is reported.

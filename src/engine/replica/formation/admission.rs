@@ -16,12 +16,12 @@
 //! | neither | one of them joins, or they differ in their founders or their backup | admitted |
 
 use base::sabotage;
-use health::{peers_difference, Peer};
+use health::{Peer, peers_difference};
 use protocol::format::{Hello, Member};
 use protocol::member_list::BackupMark;
 use protocol::{ClusterId, PEER_LEVEL_MIN};
 
-use super::hello::{is_known_by_url, Caller};
+use super::hello::{Caller, is_known_by_url};
 use super::{Formation, NEW};
 use crate::replica::Refusal;
 

@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 
 use base::sabotage;
 use base::time::{Span, Time};
+use protocol::ClusterId;
 use protocol::format::{Hello, Member};
 use protocol::member_list::BackupMark;
-use protocol::ClusterId;
 
 use super::claims::{self, Decision, Own, Stage, Why};
 use super::hello::Caller;
-use super::{names, Formation};
+use super::{Formation, names};
 use crate::limits;
 use crate::replica::{Effects, Intent, Mark, Refusal, Stop};
 

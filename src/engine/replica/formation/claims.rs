@@ -33,8 +33,8 @@ use base::sabotage;
 use protocol::format::Member;
 use protocol::{ClusterId, NodeId};
 
-use super::hello::Caller;
 use super::NEW;
+use super::hello::Caller;
 use crate::replica::{InitialFlags, Token};
 
 /// This node's side of a claim: its identity, its stage and its flags.

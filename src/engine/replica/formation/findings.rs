@@ -1,7 +1,7 @@
 //! Describes the state of formation to the operator: what a node waits for, the findings for the status, and warnings
 //! about the `peers` setting.
 
-use health::{peer, Finding, Kind};
+use health::{Finding, Kind, peer};
 use protocol::format::Member;
 use protocol::roster::Listing;
 
@@ -17,8 +17,7 @@ const FOUND_ANEW: &str = "To form a new, empty cluster instead, stop this node, 
 const STOP_CALLERS: &str = ". The cluster that has called matches any token, so all its nodes must be stopped first";
 
 /// The ways out of a move from etcd in which a member does not come (C-217).
-const END_THE_MOVE: &str =
-    "Start raftkv on every member in etcd's file, learners included. If one cannot come, go back: \
+const END_THE_MOVE: &str = "Start raftkv on every member in etcd's file, learners included. If one cannot come, go back: \
                             start etcd again on the others, remove that member with `etcdctl member remove`, and run \
                             `raftkv move cancel`. To go on alone instead, stop the others, and start this node once \
                             with --force-new-cluster";

@@ -40,8 +40,8 @@ use protocol::roster::Listing;
 use protocol::{ClusterId, Incarnation, NodeId, Term};
 
 use self::start_records::StartRecords;
-use super::published::Waiting;
 use super::Settings;
+use super::published::Waiting;
 use crate::limits::IDENTITY_RESEND_MS;
 use callers::Callers;
 use enrolled::Enrolled;
@@ -255,11 +255,7 @@ impl Formation {
 
     /// The configuration that clients are shown: the committed one once that is known, and else the newest one.
     pub(super) fn listed(&self) -> &Arc<Configuration> {
-        if self.knows_committed {
-            &self.committed
-        } else {
-            &self.configuration
-        }
+        if self.knows_committed { &self.committed } else { &self.configuration }
     }
 
     /// Whether this node was restored from a backup, and has not formed its cluster yet.

@@ -4,15 +4,15 @@
 
 use base::time::Time;
 use base::{exit, sabotage};
+use protocol::NodeId;
 use protocol::configuration::Configuration;
 use protocol::format::Hello;
 use protocol::message::{AppendReply, Attachment, Envelope, Message};
 use protocol::reply::Reason;
 use protocol::starts::StartReport;
-use protocol::NodeId;
 use raft::Raft;
 
-use super::{is_known_by_url, Formation, ReceivedRefusal};
+use super::{Formation, ReceivedRefusal, is_known_by_url};
 use crate::replica::{Effects, Mark, Published, Refusal, Seen, Settings, Stop};
 
 /// etcd's message for a removed member. Deployers look for it in the server log.

@@ -3,9 +3,9 @@
 //! the copy was made.
 
 use base::sabotage;
+use protocol::NodeId;
 use protocol::configuration::Configuration;
 use protocol::format::{Hello, Life, Start};
-use protocol::NodeId;
 
 use crate::replica::Seen;
 

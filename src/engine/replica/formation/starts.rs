@@ -7,9 +7,9 @@ use protocol::format::Hello;
 use protocol::starts::StartReport;
 use protocol::{ClusterId, NodeId};
 
+use super::Formation;
 use super::hello::is_known_by_url;
 use super::start_records::lacks_start;
-use super::Formation;
 use crate::replica::{Control, Effects, Seen};
 
 impl Formation {

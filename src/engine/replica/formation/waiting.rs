@@ -7,7 +7,7 @@ use base::time::Time;
 use protocol::format::Hello;
 use protocol::{ClusterId, NodeId};
 
-use super::hello::{is_known_by_url, Caller};
+use super::hello::{Caller, is_known_by_url};
 use super::{Formation, NEW};
 use crate::limits::ADDRESS_BYTES_MAX;
 use crate::replica::published::Waiting;

@@ -23,11 +23,11 @@ use protocol::{EntryId, EntryKind, Index, LogTime, UserId};
 use raft::{Proposal, Raft};
 
 use self::retention::AutoCompaction;
+use super::Effects;
 use super::appender::Appender;
 use super::disks::Disks;
 use super::memory::{Memory, OwnCapacity};
-use super::snapshots::{history_in_file, Snapshots};
-use super::Effects;
+use super::snapshots::{Snapshots, history_in_file};
 use crate::limits;
 
 pub use self::retention::Retention;

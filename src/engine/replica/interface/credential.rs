@@ -5,10 +5,10 @@
 
 use bytes::{Buf, Bytes};
 use kv::Users;
+use protocol::UserId;
 use protocol::command::Command;
 use protocol::password::PasswordHash;
 use protocol::users::UserAction;
-use protocol::UserId;
 
 /// No command has this kind.
 const PREFIX_KIND: u8 = 0xff;

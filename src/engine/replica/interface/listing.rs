@@ -1,8 +1,8 @@
 //! How member lists show the members of a configuration.
 
+use protocol::NodeId;
 use protocol::configuration::Configuration;
 use protocol::roster::address;
-use protocol::NodeId;
 
 /// Whether the member or reservation is a learner that stays one until it is promoted.
 pub fn awaits_promotion(membership: &Configuration, node: NodeId) -> bool {

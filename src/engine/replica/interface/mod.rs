@@ -12,7 +12,7 @@ mod requester;
 mod settings;
 
 pub use bucket::{BucketAction, BucketAnswer, BucketObject, BucketRequest, EpochState, Holder, PairCondition};
-pub use credential::{may_change_password, Credential};
+pub use credential::{Credential, may_change_password};
 pub use enrolment::{Enrolment, InitialFlags, Intent, Token};
 pub use inputs::{Change, Input, MemberChange, NotTaken, Request, SpaceLimits};
 pub use listing::{awaits_promotion, is_listed_as_learner, peer_addresses};

@@ -26,14 +26,14 @@ use protocol::{EntryId, EntryKind, Index, NodeId};
 use raft::{Proposal, Raft};
 
 use super::formation::stale_disks::Intercepted;
-use super::formation::{stale_disks, Formation, Sender, VoteReplies};
+use super::formation::{Formation, Sender, VoteReplies, stale_disks};
 use super::local::Local;
-use super::membership::{change_members, Members};
+use super::membership::{Members, change_members};
 use super::queue::QueuedWrite;
 use super::reads::{Reader, Reads, Views};
 use super::snapshots::{LastCopy, Snapshots};
 use super::writes::{Forward, Writes};
-use super::{readiness, Change, Completion, NotChanged, NotTaken, Request, Requester, SnapshotFile, SpaceLimits};
+use super::{Change, Completion, NotChanged, NotTaken, Request, Requester, SnapshotFile, SpaceLimits, readiness};
 
 pub(super) struct Member {
     raft: Raft,

@@ -10,7 +10,7 @@ use super::changes::user_of_addresses;
 use crate::limits;
 use crate::replica::formation::Formation;
 use crate::replica::published::Waiting;
-use crate::replica::{awaits_promotion, is_listed_as_learner, MemberChange, Settings};
+use crate::replica::{MemberChange, Settings, awaits_promotion, is_listed_as_learner};
 
 /// The next automatic change: promoting a learner that has caught up, recording the new addresses of a member that has
 /// moved, replacing a node's lost data directory with its current one, binding a reservation, or admitting a new node.

@@ -13,7 +13,7 @@ use raft::Raft;
 
 use super::changes::{append_membership, check_membership, fate_of_change, would_leave_quorum};
 use super::roster::Step;
-use super::{change_members, roster, Members};
+use super::{Members, change_members, roster};
 use crate::limits;
 use crate::replica::appender::Appender;
 use crate::replica::disks::Disks;

@@ -4,13 +4,13 @@
 use core::net::IpAddr;
 
 use base::sabotage;
+use protocol::NodeId;
 use protocol::configuration::Configuration;
 use protocol::member_calls::{CallError, MemberCall};
-use protocol::roster::{address, peer_address, Description, Listing};
-use protocol::NodeId;
+use protocol::roster::{Description, Listing, address, peer_address};
 
 use crate::limits;
-use crate::replica::{awaits_promotion, MemberChange};
+use crate::replica::{MemberChange, awaits_promotion};
 
 /// The leader's action for a call.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -4,8 +4,8 @@ use base::time::Time;
 use protocol::NodeId;
 use raft::Raft;
 
-use super::yielding::Ground;
 use super::Members;
+use super::yielding::Ground;
 use crate::replica::appender::Appender;
 use crate::replica::reads::LeasePolicy;
 use crate::replica::{Completion, Effects, NotLed, ReplyTo};

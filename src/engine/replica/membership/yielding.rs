@@ -199,8 +199,7 @@ impl Members {
         };
         effects.notices.push(format!("handing over leadership to node {node}, {why}"));
         if ground == Ground::Fault && relieves == Some(LeaderFault::Frozen) {
-            let text =
-                "writes will be accepted again, so a file from `raftkv move back` is outdated. Run `raftkv move \
+            let text = "writes will be accepted again, so a file from `raftkv move back` is outdated. Run `raftkv move \
                         cancel` to end the freeze on this node too";
             effects.warnings.push(text.to_owned());
         }

@@ -9,10 +9,10 @@ use bytes::Bytes;
 use kv::limits::SLICE_KEYS;
 use kv::memory_policy::{Admission, Fit, Need};
 use kv::size::{self, Cost};
-use kv::{upper_bound, RemovalCount, Store, REMOVAL_BYTES};
+use kv::{REMOVAL_BYTES, RemovalCount, Store, upper_bound};
+use protocol::Index;
 use protocol::accesses::AccessKind;
 use protocol::command::Command;
-use protocol::Index;
 use raft::Raft;
 
 use super::Memory;

@@ -14,6 +14,7 @@ use base::limits::memory::Budgets;
 use base::limits::thresholds::{RESULTS_SHARE, SHORT_DISK_RESULT_BYTES_MAX};
 use base::time::{Span, Time};
 use kv::Store;
+use protocol::SessionId;
 use protocol::accesses::{Access, AccessKind};
 use protocol::command::Command;
 use protocol::memory::MemoryReport;
@@ -22,13 +23,12 @@ use protocol::program::Op;
 use protocol::roles::AuthChange;
 use protocol::transaction::{Expiry, Ttl};
 use protocol::users::UserAction;
-use protocol::SessionId;
 use raft::{Proposal, Raft};
 
 use super::Memory;
 use crate::limits;
-use crate::replica::formation::Formation;
 use crate::replica::ConditionChange;
+use crate::replica::formation::Formation;
 
 /// A store that has just become full still accepts updates that enlarge a value by this many bytes, such as the
 /// heartbeats of Kubernetes.
@@ -379,10 +379,10 @@ fn adds_expiry(command: &Command<'_>, store: &Store) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use protocol::Index;
     use protocol::command::{BatchBuilder, Operation};
     use protocol::program::{Instruction, Op};
     use protocol::users::Rights;
-    use protocol::Index;
 
     use super::*;
 

@@ -6,9 +6,9 @@ use base::limits::thresholds::REPORT_GRACE_MS;
 use base::time::{Span, Time};
 use kv::memory_policy;
 use kv::memory_policy::is_clearly_less;
+use protocol::NodeId;
 use protocol::format::Member;
 use protocol::memory::MemoryReport;
-use protocol::NodeId;
 
 use super::Memory;
 use crate::replica::formation::Formation;

@@ -10,13 +10,13 @@ mod publishing;
 
 use base::exit;
 use base::limits::memory::Budgets;
-use base::limits::thresholds::{usable, URGENT_MS, URGENT_ROUNDS};
+use base::limits::thresholds::{URGENT_MS, URGENT_ROUNDS, usable};
 use base::time::{Span, Time};
 use kv::memory_policy::{Entries, Moves, Plan, Planner, Readings};
 use kv::{Store, UNCOUNTED_BYTES};
+use protocol::Index;
 use protocol::command::Command;
 use protocol::memory::MemoryReport;
-use protocol::Index;
 use raft::Raft;
 
 use self::admission::Admitting;
@@ -162,11 +162,7 @@ impl Memory {
     }
 
     fn binding_limits(&self, raft: &Raft, formation: &Formation) -> MemoryReport {
-        if raft.is_leader() {
-            self.smallest_member(formation)
-        } else {
-            self.plan.own
-        }
+        if raft.is_leader() { self.smallest_member(formation) } else { self.plan.own }
     }
 
     /// A report does not depend on the node's load.

@@ -4,8 +4,8 @@ use base::limits::memory::Budgets;
 use kv::StoreMemory;
 
 use super::{Memory, OwnCapacity};
-use crate::replica::formation::Formation;
 use crate::replica::Published;
+use crate::replica::formation::Formation;
 
 impl Memory {
     pub fn publish(&self, formation: &Formation, capacity: &OwnCapacity, budgets: &Budgets, published: &Published) {

@@ -6,10 +6,10 @@ use std::sync::{Mutex, PoisonError};
 
 use base::time::{Span, Time};
 use health::{Finding, Kind};
-use protocol::log_fetch::LogFetch;
 use protocol::Index;
+use protocol::log_fetch::LogFetch;
 
-use crate::limits::{ARCHIVES_MAX, ARCHIVE_NAME_BYTES_MAX};
+use crate::limits::{ARCHIVE_NAME_BYTES_MAX, ARCHIVES_MAX};
 
 /// A gap never closes, so its warning ends after this time. Operators who look once a day still see it.
 const GAP_WARNING: Span = Span::secs(24 * 3_600);

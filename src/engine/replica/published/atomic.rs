@@ -120,24 +120,32 @@ packed!(Deadlines, 2, |deadlines| [deadlines.keys, deadlines.mean.0], |[keys, me
 packed!(ChangeCounts, 3, |counts| [counts.written, counts.removed, counts.expired], |[written, removed, expired]| {
     ChangeCounts { written, removed, expired }
 });
-packed!(
-    SessionCounts,
-    4,
-    |counts| [counts.open, counts.leases, counts.expired, counts.repeated],
-    |[open, leases, expired, repeated]| SessionCounts { open, leases, expired, repeated }
-);
+packed!(SessionCounts, 4, |counts| [counts.open, counts.leases, counts.expired, counts.repeated], |[
+    open,
+    leases,
+    expired,
+    repeated,
+]| SessionCounts {
+    open,
+    leases,
+    expired,
+    repeated
+});
 packed!(
     StoreMemory,
     6,
     |memory| [memory.keys, memory.overhead, memory.history, memory.held, memory.reserve, memory.unused],
     |[keys, overhead, history, held, reserve, unused]| StoreMemory { keys, overhead, history, held, reserve, unused }
 );
-packed!(
-    MemoryCounts,
-    3,
-    |counts| [counts.delayed_writes, counts.defragmentations, counts.sheds],
-    |[delayed_writes, defragmentations, sheds]| MemoryCounts { delayed_writes, defragmentations, sheds }
-);
+packed!(MemoryCounts, 3, |counts| [counts.delayed_writes, counts.defragmentations, counts.sheds], |[
+    delayed_writes,
+    defragmentations,
+    sheds,
+]| MemoryCounts {
+    delayed_writes,
+    defragmentations,
+    sheds
+});
 packed!(
     StateSize,
     7,

@@ -1,9 +1,9 @@
 //! What a node has concluded about its own disk and those of the members (C-175).
 
 use base::time::Span;
+use protocol::NodeId;
 use protocol::disk::{DiskReport, MemberVolume};
 use protocol::message::Capacity;
-use protocol::NodeId;
 
 /// A node's conclusions about itself and the members.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -1,6 +1,6 @@
 //! The digests of this node's state, as any thread may read them (C-43).
 
-use std::sync::atomic::{fence, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering, fence};
 
 use kv::Store;
 use protocol::Index;

@@ -15,7 +15,7 @@ mod users;
 mod waiting;
 mod waits;
 
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicU8, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, TryLockError};
 
 use base::account::Account;
@@ -33,22 +33,22 @@ use protocol::message::Capacity;
 use protocol::reply::{MemberStatus, NodeStatus, Role};
 use protocol::{ClusterId, Incarnation, Index, LogTime, NodeId, Term};
 
-pub use self::archive::archive_label;
 use self::archive::PublishedArchive;
+pub use self::archive::archive_label;
 use self::history::PublishedHistory;
 use self::readiness::{Facts, Lag};
 use self::users::PublishedUsers;
 use crate::limits;
 
 pub(super) use atomic::Atomic;
-pub(super) use condition::{slow_disk_note, Condition};
+pub(super) use condition::{Condition, slow_disk_note};
 pub use digests::PublishedDigests;
 pub use memory::{MemoryCounts, PublishedMemory};
 pub(super) use preferred::{Awaited, PreferredVoter};
 pub use read_lease::ReadLease;
 pub use users::KnownUsers;
-pub(super) use waiting::countdown;
 pub use waiting::Waiting;
+pub(super) use waiting::countdown;
 pub use waits::{Wait, Waits};
 
 /// Replica state that the raft thread stores and all other threads load. Two values may be from different moments, so

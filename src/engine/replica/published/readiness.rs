@@ -138,11 +138,7 @@ impl Outset {
 
     /// The outset of the same node if it has converted etcd's data. No leader can call it, but etcd's members do.
     pub fn in_takeover(self) -> Outset {
-        if self == Outset::AwaitsOthers {
-            Outset::AwaitsSwap
-        } else {
-            self
-        }
+        if self == Outset::AwaitsOthers { Outset::AwaitsSwap } else { self }
     }
 
     /// The signal of a node that has listened for `uptime`. `unready` is the kind of [`judge`]'s finding.

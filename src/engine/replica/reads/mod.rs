@@ -15,7 +15,7 @@ use raft::Raft;
 use self::permits::{Permits, Refused};
 use super::formation::Formation;
 use super::memory::Memory;
-use super::{is_listed_as_learner, Completion, Effects};
+use super::{Completion, Effects, is_listed_as_learner};
 
 pub use self::lease::{LeasePolicy, ReadsBy};
 pub use self::permits::Reader;

@@ -2,11 +2,11 @@
 //! module only tracks the time.
 
 use base::time::{Span, Time};
-use kv::limits::VIEWS_MAX;
 use kv::Store;
+use kv::limits::VIEWS_MAX;
+use protocol::NodeId;
 use protocol::reply::Reason;
 use protocol::request::ViewId;
-use protocol::NodeId;
 
 use crate::limits::VIEW_IDLE_MS;
 use crate::replica::Settings;

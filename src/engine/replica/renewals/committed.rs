@@ -13,7 +13,7 @@ use protocol::users::{UserAction, UserChange};
 use protocol::{EntryKind, Index, SessionId};
 use raft::Raft;
 
-use super::{merge_answered, InFlight, LeaseRenewals};
+use super::{InFlight, LeaseRenewals, merge_answered};
 use crate::replica::{Effects, WriteResult};
 
 /// What is known of the committed entries that are not applied.

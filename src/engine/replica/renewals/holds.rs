@@ -13,8 +13,8 @@ use kv::Store;
 use protocol::{LogTime, SessionId};
 use raft::Raft;
 
-use super::late::do_successors_extend;
 use super::LeaseRenewals;
+use super::late::do_successors_extend;
 use crate::limits;
 
 /// Ceilings of log time, each with the number below which all requests must have completed for it to end. Both

@@ -19,7 +19,7 @@ use protocol::reply::Reason;
 use protocol::{Index, LogTime, SessionId};
 use raft::Raft;
 
-use super::{merge_answered, InFlight, LeaseRenewals, RenewalRequest};
+use super::{InFlight, LeaseRenewals, RenewalRequest, merge_answered};
 use crate::limits;
 use crate::replica::reads::{Reader, Reads};
 use crate::replica::{Effects, WriteResult};

@@ -13,7 +13,7 @@ use std::collections::VecDeque;
 
 use base::time::{Span, Time};
 use kv::{Outcome, Store};
-use protocol::command::{Command, Leases, LEASES_KEPT_MAX};
+use protocol::command::{Command, LEASES_KEPT_MAX, Leases};
 use protocol::message::Capacity;
 use protocol::reply::Reason;
 use protocol::users::Rights;

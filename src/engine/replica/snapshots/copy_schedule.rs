@@ -5,7 +5,7 @@
 
 use base::time::{Span, Time};
 
-use super::schedule::{Replay, IDLE, IDLE_COST};
+use super::schedule::{IDLE, IDLE_COST, Replay};
 
 /// The bytes that a file system writes to create, sync and rename a file.
 const FILE_COST: u64 = 64 * 1024;

@@ -24,7 +24,7 @@ use raft::{Installed, Proposal, Raft};
 
 use self::phase::{OwnPhase, Slot};
 use self::safety_copy::SafetyCopy;
-use self::schedule::{load_cost, Period, Replay, Schedule, Threshold};
+use self::schedule::{Period, Replay, Schedule, Threshold, load_cost};
 use self::size::SnapshotSize;
 use super::formation::Formation;
 use super::memory::{Memory, OwnCapacity};

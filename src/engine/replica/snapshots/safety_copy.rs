@@ -2,14 +2,14 @@
 
 use base::time::Time;
 use kv::Store;
-use protocol::request::ViewId;
 use protocol::Index;
+use protocol::request::ViewId;
 use raft::Raft;
 
 use super::copy_schedule::CopySchedule;
 use super::schedule::Replay;
 use super::size::SnapshotSize;
-use super::{is_sole, Snapshots};
+use super::{Snapshots, is_sole};
 use crate::replica::formation::Formation;
 use crate::replica::{Effects, Settings, TakeSnapshot};
 

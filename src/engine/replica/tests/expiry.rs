@@ -1,9 +1,9 @@
 //! Expiry of keys and leases, and the entries that a leader appends for it.
 
+use protocol::UserId;
 use protocol::command::{Leases, Operation};
 use protocol::transaction::{Step, TransactionBuilder, Ttl};
 use protocol::users::{Rights, UserAction, UserChange};
-use protocol::UserId;
 
 use super::*;
 

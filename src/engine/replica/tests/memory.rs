@@ -4,7 +4,7 @@ use base::limits::thresholds::REPORT_GRACE_MS;
 use kv::Hold;
 use protocol::command::Operation;
 use protocol::forward::Write;
-use protocol::history::{HistoryAction, EVERYTHING};
+use protocol::history::{EVERYTHING, HistoryAction};
 use protocol::memory::MemoryReport;
 use protocol::message::Capacity;
 use protocol::password::PasswordHash;
@@ -399,10 +399,12 @@ fn the_leader_keeps_within_a_small_member_that_is_down_c98() {
     });
     assert!((MIB / 4..MIB / 2).contains(&rig.replicas[0].local.store.memory().pages()), "C-98");
     assert!(rig.fill(10_000) < 50 && rig.leads(0));
-    assert!(rig.replicas[0]
-        .published()
-        .notes(rig.now)
-        .contains(&"the keys fill the memory of the smallest member".to_owned()));
+    assert!(
+        rig.replicas[0]
+            .published()
+            .notes(rig.now)
+            .contains(&"the keys fill the memory of the smallest member".to_owned())
+    );
     let warning = "this node has 0 MiB of memory, and node 1 has 9 MiB; the cluster keeps within the smaller";
     assert!(rig.replicas[2].local.published.notes(rig.now).contains(&warning.to_owned()));
 }

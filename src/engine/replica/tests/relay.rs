@@ -65,9 +65,11 @@ fn small_entries_that_copy_large_values_are_applied_in_bounded_batches_c66() {
             answered.extend(effects.completions.drain(..).map(|(_, completion)| completion));
             assert!(effects.more || answered.len() == 30, "a batch follows while entries remain");
         }
-        assert!(answered
-            .into_iter()
-            .eq((1_000_001..=1_000_030).map(|sum| relayed(StepResult::Number { sum, created: false }))));
+        assert!(
+            answered
+                .into_iter()
+                .eq((1_000_001..=1_000_030).map(|sum| relayed(StepResult::Number { sum, created: false })))
+        );
     }
 }
 

@@ -5,7 +5,7 @@ use protocol::member_calls::{CallError, MemberCall};
 use protocol::roster::Description;
 
 use super::*;
-use crate::replica::membership::roster::{decide, Step};
+use crate::replica::membership::roster::{Step, decide};
 
 fn url(host: u32) -> Vec<String> {
     vec![format!("https://h{host}:2380")]

@@ -1,9 +1,9 @@
 //! Checks the manual's formula for the memory that a node needs (C-94).
 
-use base::limits::memory::{Budgets, Shape, LAST_SPANS_BYTES};
+use base::limits::memory::{Budgets, LAST_SPANS_BYTES, Shape};
 use base::limits::thresholds::MARGIN_BYTES;
 use kv::sessions::Origin;
-use kv::{Store, StoreMemory, MOVE_RESERVE_BYTES, UNCOUNTED_BYTES};
+use kv::{MOVE_RESERVE_BYTES, Store, StoreMemory, UNCOUNTED_BYTES};
 use protocol::command::{Command, Operation};
 use protocol::transaction::{Step, TransactionBuilder, Ttl};
 

@@ -13,8 +13,8 @@ use std::sync::Arc;
 
 use base::limits::memory::Budgets;
 use kv::Store;
-use protocol::message::Message;
 use protocol::NodeId;
+use protocol::message::Message;
 
 use super::formation::Formation;
 use super::{Completion, Effects, RecentChanges};

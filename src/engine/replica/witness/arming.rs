@@ -3,12 +3,12 @@
 use base::sabotage;
 use base::time::{Span, Time};
 use protocol::configuration::Configuration;
-use protocol::pair::{Witness, WITNESS_LEVEL};
+use protocol::pair::{WITNESS_LEVEL, Witness};
 
 use crate::limits;
+use crate::replica::NotChanged;
 use crate::replica::appender::Appender;
 use crate::replica::membership::check_membership;
-use crate::replica::NotChanged;
 
 /// The changes to the pairing that a leader intends.
 #[derive(Debug, Default)]

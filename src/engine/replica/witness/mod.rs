@@ -31,7 +31,7 @@ use protocol::suitability::DEFAULT_PRIORITY;
 use protocol::{NodeId, Term};
 use raft::{AppendSequence, Raft};
 
-use self::arming::{with_witness, Arming, NewWitness, Probation};
+use self::arming::{Arming, NewWitness, Probation, with_witness};
 use self::partner::Partner;
 use super::appender::Appender;
 use super::formation::Formation;

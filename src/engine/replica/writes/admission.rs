@@ -1,16 +1,16 @@
 //! The checks that a write passes on its way into the log. Their order decides which refusal a client gets.
 
 use base::limits::memory::request_bytes_within;
-use base::limits::{large_command_bytes, STORED_VALUE_BYTES_MAX};
+use base::limits::{STORED_VALUE_BYTES_MAX, large_command_bytes};
 use base::time::Time;
 use kv::memory_policy::Fit;
-use protocol::command::{level_of, Command};
+use protocol::EntryId;
+use protocol::command::{Command, level_of};
 use protocol::reply::Reason;
 use protocol::transaction::LARGE_LEVEL;
-use protocol::EntryId;
 use raft::{Proposal, ProposeError};
 
-use super::{access, session_offers, QueuedWrite};
+use super::{QueuedWrite, access, session_offers};
 use crate::replica::appender::Appender;
 use crate::replica::memory::{Memory, OwnCapacity};
 use crate::replica::{Credential, KnownUsers, Requester, WriteResult};
@@ -166,11 +166,7 @@ impl Checks<'_> {
 
 #[inline]
 fn divert_if(condition: bool, diversion: Diversion) -> Result<(), Diversion> {
-    if condition {
-        Err(diversion)
-    } else {
-        Ok(())
-    }
+    if condition { Err(diversion) } else { Ok(()) }
 }
 
 #[inline]

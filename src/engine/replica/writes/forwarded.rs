@@ -12,10 +12,10 @@ use protocol::{Entry, NodeId, Term};
 use raft::Raft;
 
 use super::{Checks, QueuedWrite, Writes};
-use crate::limits::{FORWARDED_BYTES_MAX, FORWARD_RESULT_BYTES_MAX};
+use crate::limits::{FORWARD_RESULT_BYTES_MAX, FORWARDED_BYTES_MAX};
 use crate::replica::formation::Formation;
 use crate::replica::memory::Memory;
-use crate::replica::relay::{forward_result_of, relayed_write, Relay, Route};
+use crate::replica::relay::{Relay, Route, forward_result_of, relayed_write};
 use crate::replica::{Credential, Effects, ForwardId, Published};
 
 /// A write that the node `from` has forwarded in `term`, with that node's number for it.

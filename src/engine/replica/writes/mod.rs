@@ -19,8 +19,8 @@ mod results;
 mod session_offers;
 
 use base::time::Time;
-use kv::size::Growth;
 use kv::Store;
+use kv::size::Growth;
 use protocol::command::Command;
 use protocol::reply::Reason;
 use protocol::{Entry, EntryId};
@@ -198,11 +198,7 @@ impl Writes {
     /// once.
     #[inline]
     pub fn hold(&self, now: Time, raft: &Raft) -> Option<Hold> {
-        if raft.is_leader() {
-            self.waiting.hold(now)
-        } else {
-            None
-        }
+        if raft.is_leader() { self.waiting.hold(now) } else { None }
     }
 
     pub fn renewals(&mut self) -> &mut LeaseRenewals {

@@ -127,11 +127,7 @@ impl Pending {
 
     /// The earliest time at which [`Pending::expire`] may find a write.
     pub(super) fn next_deadline(&self) -> Time {
-        if self.count == 0 {
-            Time::NEVER
-        } else {
-            self.deadline_floor
-        }
+        if self.count == 0 { Time::NEVER } else { self.deadline_floor }
     }
 
     /// The term of the newest pending write, if any.
@@ -153,11 +149,7 @@ impl Pending {
 
 impl Write {
     fn end(&self) -> Release {
-        if self.answered {
-            Release::Credit(self.reply_to)
-        } else {
-            Release::Answer(self.reply_to)
-        }
+        if self.answered { Release::Credit(self.reply_to) } else { Release::Answer(self.reply_to) }
     }
 }
 

@@ -9,13 +9,13 @@ use std::collections::{BTreeMap, VecDeque};
 
 use base::account::LIGHT_BYTES;
 use base::time::Time;
-use kv::size::Growth;
 use kv::Store;
+use kv::size::Growth;
 use protocol::command::Command;
 use protocol::{Index, NodeId};
 
-use super::growth::InFlight;
 use super::QueuedWrite;
+use super::growth::InFlight;
 use crate::limits::FORWARD_OVERHEAD_BYTES;
 use crate::replica::{ForwardId, Requester};
 

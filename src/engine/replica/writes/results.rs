@@ -9,8 +9,8 @@ use protocol::reply::Reason;
 use protocol::{EntryId, Index};
 use raft::Raft;
 
-use super::pending::{Committed, Release};
 use super::Writes;
+use super::pending::{Committed, Release};
 use crate::replica::{Completion, Effects, Requester, WriteResult};
 
 impl Writes {

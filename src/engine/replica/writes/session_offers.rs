@@ -5,12 +5,12 @@ use base::time::Time;
 use kv::Outcome;
 use protocol::command::Command;
 use protocol::message::Capacity;
-use protocol::{EntryKind, BASE_LEVEL};
+use protocol::{BASE_LEVEL, EntryKind};
 use raft::Proposal;
 
 use super::admission::Diversion;
-use crate::replica::appender::Appender;
 use crate::replica::WriteResult;
+use crate::replica::appender::Appender;
 
 /// The leader's choice in reply to [`Command::OfferSession`]. The request is blocked until the leader has applied its
 /// term's first entry, or the entry that raises the feature level.

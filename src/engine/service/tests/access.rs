@@ -1,10 +1,10 @@
 //! Permissions that change while a request is in flight.
 
 use kv::sessions::Origin;
+use protocol::UserId;
 use protocol::password::PasswordHash;
 use protocol::users::{Rights, UserAction, UserChange};
 use protocol::watch::{Start, Watch};
-use protocol::UserId;
 
 use super::*;
 use crate::replica::{Credential, RecentChanges, WriteResult};

@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use base::sabotage;
 use kv::{Cursor, LoggedChange, Pinned, RecordedChange, Revised, Window};
+use protocol::Index;
 use protocol::reply::{Item, Versioned};
 use protocol::watch::{Change, Happened, Part};
-use protocol::Index;
 
 use super::{Hit, WatchId, WatchedRange};
 use crate::limits;

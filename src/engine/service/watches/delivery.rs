@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use base::time::{Span, Time};
 use kv::{Changes, Pinned};
+use protocol::Index;
 use protocol::reply::Reason;
 use protocol::watch::Start;
-use protocol::Index;
 
 use super::{Next, WatchId, WatchedRange};
 use crate::limits;

@@ -5,8 +5,8 @@ use std::cell::RefCell;
 use kv::Changes;
 use rb_interval_map::{Interval, IntervalMap};
 
-use super::by_range::Group;
 use super::WatchedRange;
+use super::by_range::Group;
 use crate::limits;
 
 /// The memory of a node in the tree's vector, which grows by doubling.

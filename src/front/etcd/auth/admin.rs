@@ -7,7 +7,7 @@ use kv::{Outcome, UsersRefusal};
 use protocol::command::Command;
 use protocol::reply::Reason;
 use protocol::roles::AuthChange;
-use protocol::users::{is_name, DEFAULT_NAME};
+use protocol::users::{DEFAULT_NAME, is_name};
 
 use crate::etcd::call::context::{Context, Halt, Operation};
 use crate::etcd::call::reply::Reply;

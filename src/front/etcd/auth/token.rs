@@ -12,10 +12,10 @@
 //! | `USER.RANDOM.iMS` | MS milliseconds after its last entry, which is always one that gives an hour |
 //! | `USER.RANDOM.TIME` | the log time TIME, however much it is used |
 
-use base64::prelude::{Engine as _, BASE64_URL_SAFE_NO_PAD};
+use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
 use engine::service::Identity;
 use kv::limits::TOKEN_MS;
-use protocol::users::{Account, UserAction, TOKEN_TTL_LEVEL};
+use protocol::users::{Account, TOKEN_TTL_LEVEL, UserAction};
 use protocol::{LogTime, UserId};
 use ring::digest::{Context as Hasher, SHA256};
 use ring::rand::SystemRandom;

@@ -1,14 +1,15 @@
 //! The calls that list and manage users. Their passwords are hashed with bcrypt, so that etcd can take them back.
 
-use base64::prelude::{Engine as _, BASE64_STANDARD};
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use protocol::UserId;
 use protocol::command::Command;
-use protocol::password::{PasswordHash, BCRYPT_PASSWORD_BYTES_MAX};
+use protocol::password::{BCRYPT_PASSWORD_BYTES_MAX, PasswordHash};
 use protocol::roles::AuthChange;
 use protocol::users::{UserAction, UserChange};
-use protocol::UserId;
 use ring::rand::SystemRandom;
 
 use super::admin::{check_admin, execute, name, user_name};
+use crate::NewPassword;
 use crate::etcd::call::context::{Context, Halt, Operation};
 use crate::etcd::call::reply::Reply;
 use crate::etcd::call::work::{Task, Work};
@@ -17,7 +18,6 @@ use crate::etcd::messages::{
     AuthUserListResponse, AuthUserRevokeRoleRequest, UserAddOptions,
 };
 use crate::etcd::status::Status;
-use crate::NewPassword;
 
 /// The password that a request sets.
 #[derive(Clone, Copy)]

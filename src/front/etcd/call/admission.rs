@@ -1,7 +1,7 @@
 //! The conditions under which a call may begin and continue: its deadline, a leader, a login, and memory for its
 //! request.
 
-use base::account::{Share, LIGHT_BYTES, PREPAID_BYTES};
+use base::account::{LIGHT_BYTES, PREPAID_BYTES, Share};
 use base::time::{Span, Time};
 use engine::service::{Call as ServiceCall, Identity};
 
@@ -9,7 +9,7 @@ use super::context::{Context, Halt, Operation};
 use super::inbox::Inbox;
 use super::work::Task;
 use super::{Call, Outlet};
-use crate::etcd::auth::{check_gateway_caller, Recognised};
+use crate::etcd::auth::{Recognised, check_gateway_caller};
 use crate::etcd::cluster::check_not_learner;
 use crate::etcd::limits::{REFUSAL_DELAY_MS, STALL_MS, TIMEOUT_MS};
 use crate::etcd::methods::{Method, Shape};

@@ -10,11 +10,11 @@
 
 use std::ops::RangeInclusive;
 
-use base::account::{Holder, Ledger, Share, LIGHT_BYTES, PREPAID_BYTES};
+use base::account::{Holder, LIGHT_BYTES, Ledger, PREPAID_BYTES, Share};
 use base::time::Time;
 
-use super::work::Task;
 use super::Call;
+use super::work::Task;
 use crate::etcd::methods::Method;
 use crate::etcd::status::{Code, Status};
 use crate::http::StreamLimit;

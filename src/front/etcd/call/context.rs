@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use base::account::{Holder, Reservation, Share, Shortage, PREPAID_BYTES};
+use base::account::{Holder, PREPAID_BYTES, Reservation, Share, Shortage};
 use base::random::SplitMix64;
 use base::time::{Span, Time};
 use engine::node::download::BackupPart;
@@ -21,14 +21,14 @@ use protocol::request::ReadMode;
 use protocol::transaction::TransactionBuilder;
 use protocol::{Entry, Index, NodeId, RequestId, Sequence, SessionId, UserId};
 
+use crate::Host;
 use crate::etcd::cluster::Header;
 use crate::etcd::election::search::SharedSearches;
 use crate::etcd::kv::keys::KeyRange;
 use crate::etcd::metrics::Cells;
 use crate::etcd::status::{Code, Status};
-use crate::etcd::{limits, Shared};
+use crate::etcd::{Shared, limits};
 use crate::http::StreamId;
-use crate::Host;
 
 /// The reason why a handler has no reply yet.
 #[derive(Debug)]

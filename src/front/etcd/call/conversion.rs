@@ -1,7 +1,7 @@
 //! Replaces a reply with its JSON. The protobuf is collected, the JSON is measured so that its memory can be claimed, and
 //! then it is written. Each of these takes turns with scans (C-26).
 
-use base::account::{Share, Shortage, LIGHT_BYTES};
+use base::account::{LIGHT_BYTES, Share, Shortage};
 
 use super::context::{Context, Halt};
 use super::reply::Reply;

@@ -2,10 +2,10 @@
 
 use base::time::Span;
 
-use crate::etcd::access::Entrance;
-use crate::etcd::methods::{Method, Shape, OPTIONS};
-use crate::etcd::status::{Code, Status};
 use crate::etcd::Settings;
+use crate::etcd::access::Entrance;
+use crate::etcd::methods::{Method, OPTIONS, Shape};
+use crate::etcd::status::{Code, Status};
 use crate::http::decimal;
 
 const TEXT_BYTES_MAX: usize = 256;

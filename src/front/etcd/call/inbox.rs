@@ -135,7 +135,7 @@ impl Inbox {
                     return Err(Status::new(
                         Code::ResourceExhausted,
                         format!("grpc: received message larger than max ({length} vs. {bytes_max})"),
-                    ))
+                    ));
                 }
             },
             None => None,

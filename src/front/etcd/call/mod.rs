@@ -12,7 +12,7 @@ pub mod reply;
 mod timing;
 pub mod work;
 
-use base::account::{Reservation, Share, PREPAID_BYTES};
+use base::account::{PREPAID_BYTES, Reservation, Share};
 use base::time::Time;
 use engine::service::Identity;
 use engine::slow::{Ending, Timer};
@@ -25,14 +25,14 @@ use self::headers::Headers;
 use self::inbox::{Inbox, PREFIX_BYTES};
 use self::reply::Reply;
 use self::work::{Task, Work};
+use crate::RequestKind;
 use crate::etcd::methods::{Method, Shape};
 use crate::etcd::status::{Code, Status};
-use crate::etcd::wire::{json, Fields, Value};
+use crate::etcd::wire::{Fields, Value, json};
 use crate::etcd::{metrics, pages};
 use crate::http::{ErrorCode, Head, StreamId, Transport};
 use crate::pace::Pace;
 use crate::rates::Pass;
-use crate::RequestKind;
 use timing::Ration;
 
 const GRPC: Head = Head { status: 200, content_type: "application/grpc", length: None };
@@ -153,7 +153,7 @@ impl Call {
             // A search whose revision is compacted begins again.
             Task::Waiting(_) if !self.has_output() => return None,
             Task::Observing(observer) if !self.has_output() => {
-                return observer.history_needed_after().filter(|needed| *needed >= floor)
+                return observer.history_needed_after().filter(|needed| *needed >= floor);
             }
             Task::Streaming(listing, _) => Some(listing.oldest_revision()),
             _ => self.reply.oldest_revision(),
@@ -276,7 +276,7 @@ impl Call {
         }
         match (&mut work.task, request) {
             (Task::Watching(watches), _) if watches.has_lost_leader && self.headers.needs_leader => {
-                return Err(Status::NO_LEADER.into())
+                return Err(Status::NO_LEADER.into());
             }
             (Task::Watching(watches), Some(request)) if !watches.is_between_fragments() => {
                 watches.request(context, request, reply)?

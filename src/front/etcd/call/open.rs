@@ -7,18 +7,18 @@ use base::time::Time;
 use engine::service::{Response, Tag};
 use engine::slow::Timer;
 
+use super::Call;
 use super::admission::Sweep;
 use super::charges::{check_new, exhausted, stream_limit};
 use super::context::split_tag;
 use super::headers::Headers;
 use super::pool::Pool;
-use super::Call;
+use crate::etcd::Settings;
 use crate::etcd::access::Entrance;
 use crate::etcd::limits::WRITE_BYTES_MAX;
 use crate::etcd::methods::Method;
 use crate::etcd::status::{Code, Status};
-use crate::etcd::Settings;
-use crate::http::{Event, Requests, StreamId, StreamLimit, Streams, INITIAL_WINDOW, STREAMS_MAX};
+use crate::http::{Event, INITIAL_WINDOW, Requests, STREAMS_MAX, StreamId, StreamLimit, Streams};
 use crate::protocols::NO_MEMORY;
 use crate::requests::Counts;
 

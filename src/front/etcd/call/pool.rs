@@ -7,12 +7,12 @@ use engine::replica::ConnectionId;
 use engine::service::{Call as ServiceCall, Caller, Connection, Route, Service, Tag, Write};
 use protocol::{Entry, UserId};
 
+use super::Call;
 use super::charges::BARE_CALL_BYTES;
 use super::context::Context;
 use super::work::Task;
-use super::Call;
 use crate::etcd::limits::TIMEOUT_MS;
-use crate::etcd::metrics::{Cells, CANCELED};
+use crate::etcd::metrics::{CANCELED, Cells};
 
 /// The connection under which writes are submitted that no call waits for. No real connection has this id.
 const DETACHED: ConnectionId = ConnectionId { slot: u32::MAX, generation: 2 };

@@ -45,7 +45,7 @@ impl Call {
         // The error of a gateway call is sent like a reply, and must not wait.
         match self.method.filter(|method| !self.is_answered && !method.is_exempt()) {
             Some(method) if matches!(method.shape, Shape::Watch) => {
-                return self.run_watch(method, gate, context, outlet)
+                return self.run_watch(method, gate, context, outlet);
             }
             Some(_) => self.pass_gate(gate, context)?,
             None => {}

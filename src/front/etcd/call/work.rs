@@ -2,8 +2,8 @@
 
 use base::time::Time;
 use engine::service::Response;
-use protocol::password::PasswordHash;
 use protocol::Index;
+use protocol::password::PasswordHash;
 
 use super::context::{Context, Executed, Halt, Operation};
 use super::reply::Reply;

@@ -11,7 +11,7 @@ use kv::Found;
 use protocol::command::{Command, Operation as Change};
 use protocol::reply::Reason;
 use protocol::transaction::{CompareTarget, Comparison, Condition, Step, TransactionBuilder, Ttl};
-use protocol::{locks, Index, UserId};
+use protocol::{Index, UserId, locks};
 
 use self::search::{Search, Wanted};
 use super::call::context::{Context, Halt, Operation};

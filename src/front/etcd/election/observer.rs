@@ -11,7 +11,7 @@ use kv::{Cursor, Found};
 use protocol::Index;
 
 use super::search::{Search, Wanted};
-use super::{prefix_of, report_leader, WATCH};
+use super::{WATCH, prefix_of, report_leader};
 use crate::etcd::call::context::{Context, Halt};
 use crate::etcd::call::reply::Reply;
 use crate::etcd::call::work::{Task, Work};

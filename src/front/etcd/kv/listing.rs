@@ -1,7 +1,7 @@
 //! The keys of a range at a fixed moment, filtered, sorted and limited as a `RangeRequest` says. All work is done in bounded steps.
 
 use base::account::Shortage;
-use kv::{upper_bound, Found, History};
+use kv::{Found, History, upper_bound};
 use protocol::Index;
 
 use super::first_writes::Moment;
@@ -15,7 +15,7 @@ use crate::etcd::messages::{
 };
 use crate::etcd::status::Status;
 use crate::etcd::wire::table::View;
-use crate::etcd::wire::{json, Encode, Sink};
+use crate::etcd::wire::{Encode, Sink, json};
 
 /// A sort claims its memory in steps of this size, and needs no claim below it.
 const CLAIM_STEP_BYTES: usize = 16 * 1024;

@@ -8,13 +8,13 @@ mod sorted;
 pub mod transaction;
 mod tree_size;
 
-use base::account::{Share, PREPAID_BYTES};
+use base::account::{PREPAID_BYTES, Share};
 use engine::replica::WriteResult;
 use engine::service::is_overdue;
 use kv::{Found, Outcome, Refusal};
+use protocol::Index;
 use protocol::command::Command;
 use protocol::history::HistoryAction;
-use protocol::Index;
 
 use self::first_writes::Moment;
 use self::keys::StoredKey;

@@ -5,8 +5,8 @@
 
 use std::sync::Arc;
 
-use protocol::transaction::{Results, StepResult};
 use protocol::Index;
+use protocol::transaction::{Results, StepResult};
 
 use super::first_writes::{FirstWrites, Moment};
 use super::keys::KeyRange;
@@ -18,8 +18,8 @@ use crate::etcd::call::reply::{List, Reply};
 use crate::etcd::cluster::Header;
 use crate::etcd::messages::{DeleteRangeResponse, PutResponse, RangeResponse, ResponseOp, TxnResponse};
 use crate::etcd::status::Status;
-use crate::etcd::wire::table::Begin;
 use crate::etcd::wire::Sink;
+use crate::etcd::wire::table::Begin;
 
 /// A node with its place in a vector that grows by doubling, and its fields in the reply.
 pub const NODE_BYTES: usize = 2 * size_of::<Node>() + 128;

@@ -290,8 +290,8 @@ fn first_bytes(value: &[u8]) -> u64 {
 mod tests {
     use base::random::SplitMix64;
     use kv::{Found, Versioned};
-    use protocol::transaction::Expiry;
     use protocol::Index;
+    use protocol::transaction::Expiry;
 
     use super::*;
 

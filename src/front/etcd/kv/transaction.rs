@@ -3,22 +3,22 @@
 
 use std::collections::BTreeMap;
 
-use base::account::{Share, PREPAID_BYTES};
+use base::account::{PREPAID_BYTES, Share};
 use base::limits::{KEY_BYTES_MAX, LARGE_COMMAND_BYTES_MAX};
 use engine::replica::WriteResult;
 use engine::service::{Query, Route, SizeLimits};
+use protocol::Index;
 use protocol::command::{Command, Operation as Change};
 use protocol::reply::Reason;
 use protocol::request::ReadMode;
 use protocol::transaction::{
-    Action, CompareTarget, Comparison, Condition, RangeRead, Step, TransactionBuilder, Ttl, NESTING_MAX,
+    Action, CompareTarget, Comparison, Condition, NESTING_MAX, RangeRead, Step, TransactionBuilder, Ttl,
 };
-use protocol::Index;
 
 use super::keys::KeyRange;
 use super::listing::RangeQuery;
 use super::outcome::Tree;
-use super::tree_size::{self, largest_tree, Operations};
+use super::tree_size::{self, Operations, largest_tree};
 use crate::etcd::call::context::{Context, Executed, Halt, Operation};
 use crate::etcd::call::reply::Reply;
 use crate::etcd::call::work::{Task, Work};

@@ -4,7 +4,7 @@ use base::account::{Capacity, Share};
 use base::limits::KEY_BYTES_MAX;
 use protocol::Index;
 
-use super::first_writes::{stretch_bytes, FirstWrites};
+use super::first_writes::{FirstWrites, stretch_bytes};
 use super::keys::KeyRange;
 use super::listing::Listing;
 use super::outcome::NODE_BYTES;

@@ -7,13 +7,13 @@ use engine::service::Call;
 use kv::Users;
 use protocol::reply::{Reason, Role};
 
+use crate::BackupRead;
 use crate::etcd::call::context::{Context, Halt, Operation};
 use crate::etcd::call::reply::Reply;
 use crate::etcd::call::work::{Task, Work};
 use crate::etcd::limits::SNAPSHOT_WAIT_MS;
 use crate::etcd::messages::SnapshotResponse;
 use crate::etcd::status::{Code, Status};
-use crate::BackupRead;
 
 /// The state of a Snapshot call.
 pub enum Save {

@@ -153,7 +153,7 @@ pub fn move_leader(context: &mut Context<'_>, request: &[u8], work: &mut Work, r
         Operation::Transferred(Ok(_)) => {}
         Operation::Transferred(Err(NotLed::NotLeader(_))) => return Err(Status::NOT_LEADER.into()),
         Operation::Transferred(Err(NotLed::NoMember | NotLed::Unfit | NotLed::AcrossFreeze)) => {
-            return Err(Status::BAD_TRANSFEREE.into())
+            return Err(Status::BAD_TRANSFEREE.into());
         }
         other => return Err(other.failure()),
     }

@@ -13,12 +13,12 @@ use base::time::{Span, Time};
 use engine::limits::FAR_BEHIND_REVISIONS;
 use engine::service::{Refusal, Response};
 use kv::Cursor;
-use protocol::reply::Reason;
 use protocol::Index;
+use protocol::reply::Reason;
 
 use self::backlog::Backlog;
 use self::events::{Events, Filter};
-use crate::etcd::call::context::{tag, Context, Halt};
+use crate::etcd::call::context::{Context, Halt, tag};
 use crate::etcd::call::reply::{List, Reply};
 use crate::etcd::kv::keys::KeyRange;
 use crate::etcd::messages::{self, WatchCancelRequest, WatchCreateRequest, WatchRequest, WatchResponse};

@@ -13,7 +13,7 @@ use std::marker::PhantomData;
 
 use protocol::Index;
 
-use super::{values, Encode, Sink, Value};
+use super::{Encode, Sink, Value, values};
 
 /// An entry of the table.
 pub trait Message {

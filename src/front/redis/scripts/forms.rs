@@ -4,7 +4,7 @@ use protocol::program::When::{Always, Failed, Held};
 use protocol::program::{Op, Property, Test, When};
 
 use super::Sha;
-use crate::redis::compiler::{expire, integer, set_for, take, Compiler, Unit};
+use crate::redis::compiler::{Compiler, Unit, expire, integer, set_for, take};
 use crate::redis::errors::{Done, Halt};
 use crate::redis::shape::Shape;
 use crate::redis::strings::test_all;

@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use protocol::Index;
 
-use super::{is_same_history, Chunks, Record, CHUNK, LOOK_AHEAD};
+use super::{CHUNK, Chunks, LOOK_AHEAD, Record, is_same_history};
 use crate::history::Bounds;
 use crate::sync::{self, Chunk};
 

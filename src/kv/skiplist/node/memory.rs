@@ -6,12 +6,12 @@ use std::ptr::{self, NonNull};
 use base::pool::{block_bytes, charged_bytes, out_of_memory};
 
 use super::{
-    extra_bytes, node_layout, raw, version_layout, Jump, NewVersion, Node, NodeRef, Version, VersionRef, Wanted,
-    EXPIRY_SHIFT, JUMP_BYTES, JUMP_SHIFT, NAMED,
+    EXPIRY_SHIFT, JUMP_BYTES, JUMP_SHIFT, Jump, NAMED, NewVersion, Node, NodeRef, Version, VersionRef, Wanted,
+    extra_bytes, node_layout, raw, version_layout,
 };
+use crate::OmittedValue;
 use crate::skiplist::blocks::Blocks;
 use crate::sync::{Alive, AtomicBool, AtomicPtr, LEVELS};
-use crate::OmittedValue;
 
 /// The charges for the existing keys: their nodes and their newest versions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -3,7 +3,7 @@
 use protocol::roles::AuthChange::{
     self, AddRole, Disable, Enable, GrantPermission, GrantRole, RemoveRole, RevokePermission, RevokeRole,
 };
-use protocol::roles::{KeyRange, Role, ROLES_LEVEL};
+use protocol::roles::{KeyRange, ROLES_LEVEL, Role};
 use protocol::transaction::Action;
 use protocol::{Entry, EntryKind, Position, Term};
 

@@ -5,8 +5,8 @@ use protocol::message::{AppendReply, Envelope, Message};
 use protocol::{Chain, Index, LogTime, NodeId, Term};
 use raftkv_raft::{Input, Proposal, ProposeError, Ready};
 
-use super::net::{message_input, Net};
-use super::node::{heartbeat, id, reply, Image, ET, HB};
+use super::net::{Net, message_input};
+use super::node::{ET, HB, Image, heartbeat, id, reply};
 
 fn grants(mail: &[Envelope], term: u64) -> usize {
     let granted = Message::RequestVoteReply { granted: true };

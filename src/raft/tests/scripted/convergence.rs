@@ -4,7 +4,7 @@ use base::time::Span;
 use protocol::Term;
 
 use super::net::Net;
-use super::node::{Image, ET, HB};
+use super::node::{ET, HB, Image};
 
 struct Tally {
     /// Number of terms used after each crash.

@@ -5,7 +5,7 @@ use protocol::{Index, NodeId};
 use raftkv_raft::Digest;
 
 use super::net::Net;
-use super::node::{heartbeat, ET, HB};
+use super::node::{ET, HB, heartbeat};
 
 /// A number of seconds that exceeds the timeout of a comparison.
 const PAST_COMPARISON_TIMEOUT_SECS: u64 = 11;
@@ -143,13 +143,10 @@ fn a_follower_reports_its_free_space_as_well_as_its_digest_c43() {
         Capacity::Removals,
         "node 2 is silent, so node 1 and the leader are the majority"
     );
-    let mut replies = net.sent.iter().filter(|envelope| envelope.from == NodeId(1)).filter_map(|envelope| {
-        if let Message::AppendReply(reply) = &envelope.message {
-            Some(*reply)
-        } else {
-            None
-        }
-    });
+    let mut replies =
+        net.sent.iter().filter(|envelope| envelope.from == NodeId(1)).filter_map(|envelope| {
+            if let Message::AppendReply(reply) = &envelope.message { Some(*reply) } else { None }
+        });
     assert!(replies.clone().any(|reply| matches!(reply.attachment, Attachment::Digest { index: Index(64), .. })));
     assert!(replies.any(|reply| reply.attachment == Attachment::Capacity(Capacity::Removals)));
 }

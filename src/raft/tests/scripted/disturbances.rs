@@ -1,12 +1,12 @@
 //! T-18 to T-30: PreVote, CheckQuorum, refusing votes while a leader is alive (stickiness), and partial partitions.
 
 use base::time::Span;
-use protocol::message::Message;
 use protocol::NodeId;
+use protocol::message::Message;
 use raftkv_raft::Role;
 
 use super::net::Net;
-use super::node::{heartbeat, id, Image, ET, HB};
+use super::node::{ET, HB, Image, heartbeat, id};
 
 /// A node that lacks entries loses the PreVote without raising any term. A node that has them wins.
 #[test]

@@ -6,7 +6,7 @@ use protocol::{Index, NodeId, Term};
 use raftkv_raft::{Raft, Role};
 
 use super::net::Net;
-use super::node::{heartbeat, id, members, rejection, reply, settings, Image, ET, HB};
+use super::node::{ET, HB, Image, heartbeat, id, members, rejection, reply, settings};
 
 /// A single node leads, and commits its no-op only when its own sync is complete.
 #[test]

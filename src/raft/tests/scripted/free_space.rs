@@ -1,8 +1,8 @@
 //! Tests for nodes that are short of free space (C-41).
 
+use protocol::NodeId;
 use protocol::disk::DiskReport;
 use protocol::message::Capacity;
-use protocol::NodeId;
 
 use super::net::Net;
 use super::node::{ET, HB};

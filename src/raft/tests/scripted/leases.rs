@@ -3,11 +3,11 @@
 use base::time::{Span, Time};
 use protocol::message::{AppendEntries, AppendReply, Message};
 use protocol::{Index, Round};
-use raftkv_raft::{limits, Input};
+use raftkv_raft::{Input, limits};
 
 use super::members::change;
 use super::net::Net;
-use super::node::{heartbeat, id, reply, Image, ET, HB};
+use super::node::{ET, HB, Image, heartbeat, id, reply};
 use super::transfers::transfer;
 
 pub const SPAN: Span = Span::millis(limits::READ_LEASE_SPAN_MS);

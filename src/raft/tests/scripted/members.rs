@@ -5,8 +5,8 @@ use protocol::message::{Envelope, Message};
 use protocol::{Incarnation, NodeId, Term};
 use raftkv_raft::{ChangeRefused, Input};
 
-use super::net::{message_input, Net};
-use super::node::{member, members, reply, Image, CLUSTER, ET, HB};
+use super::net::{Net, message_input};
+use super::node::{CLUSTER, ET, HB, Image, member, members, reply};
 
 /// Makes node `id` propose a configuration with exactly these voters and learners.
 pub fn change(net: &mut Net, id: u32, voters: &[u32], learners: &[u32]) -> Result<(), ChangeRefused> {

@@ -13,7 +13,7 @@ use protocol::{EntryId, EntryKind, Incarnation, Index, NodeId, Term};
 use raftkv_raft::{FetchSnapshot, Input, Installed, Proposal, ProposeError, Raft, ReadState, Ready, Settings};
 
 use super::check::Checker;
-use super::node::{heartbeat, members, settings, Fetch, Image, Node, Snapshot, CLUSTER, ET};
+use super::node::{CLUSTER, ET, Fetch, Image, Node, Snapshot, heartbeat, members, settings};
 
 #[derive(Debug, Default)]
 pub struct Net {

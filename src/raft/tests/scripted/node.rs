@@ -201,11 +201,7 @@ impl Image {
             }
             entries.push(entry.clone());
         }
-        if differs || entries.is_empty() {
-            LogReadResult::Mismatch
-        } else {
-            LogReadResult::Entries(entries)
-        }
+        if differs || entries.is_empty() { LogReadResult::Mismatch } else { LogReadResult::Entries(entries) }
     }
 }
 

@@ -1,9 +1,9 @@
 //! Tests for the part of a pair's rules that depends on durations, which the model checker does not have.
 
 use protocol::configuration::Configuration;
-use protocol::pair::{Witness, WITNESS_LEVEL};
+use protocol::pair::{WITNESS_LEVEL, Witness};
 
-use super::leases::{has_lease, leased, request_lease, RENEWAL, SPAN};
+use super::leases::{RENEWAL, SPAN, has_lease, leased, request_lease};
 use super::net::Net;
 
 /// Returns an armed pair in which node 0 has just renewed its read lease, and node 1 has then won the ticket.
@@ -49,7 +49,7 @@ fn reads_at_the_old_leader_do_not_keep_the_holder_waiting_c382() {
 #[test]
 #[cfg(debug_assertions)]
 fn sabotage_a_holder_that_does_not_wait_is_found() {
-    use base::sabotage::{arm, Bug};
+    use base::sabotage::{Bug, arm};
 
     arm(Some(Bug::AloneDespitePromise));
     let does_overlap = does_lease_overlap();

@@ -5,8 +5,8 @@ use protocol::message::Message;
 use protocol::{Index, NodeId, Round};
 use raftkv_raft::Role;
 
-use super::net::{message_input, Net};
-use super::node::{id, reply, Image, ET, HB};
+use super::net::{Net, message_input};
+use super::node::{ET, HB, Image, id, reply};
 
 /// Takes the replies sent to a scripted node, and returns the heartbeat round and matched index of each.
 fn marks(net: &mut Net, puppet: u32) -> Vec<(Round, Index)> {

@@ -7,7 +7,7 @@ use protocol::{EntryKind, Index, NodeId};
 
 use super::members::change;
 use super::net::Net;
-use super::node::{heartbeat, id, reply, Image, ET, HB};
+use super::node::{ET, HB, Image, heartbeat, id, reply};
 
 fn ready_leader() -> Net {
     let mut net = Net::lone_leader(3, Image::default(), |_| {});

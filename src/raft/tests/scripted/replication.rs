@@ -8,7 +8,7 @@ use protocol::{Index, NodeId, Term};
 use raftkv_raft::Input;
 
 use super::net::Net;
-use super::node::{entry_after, heartbeat, id, rejection, reply, Image, ET, HB};
+use super::node::{ET, HB, Image, entry_after, heartbeat, id, rejection, reply};
 
 /// Figure 8: an entry of an older term is not committed just because a majority holds it. The entries before the leader's no-op are
 /// committed together with the no-op, in order (T-32).

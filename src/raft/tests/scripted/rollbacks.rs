@@ -5,11 +5,11 @@ use protocol::configuration::{Configuration, RemovedDisk};
 use protocol::message::{AppendEntries, Message, SnapshotOffer};
 use protocol::{Chain, EntryId, Incarnation, NodeId, Term};
 use raftkv_raft::limits::{DOUBT_MS, REMOVED_DISKS_KEPT};
-use raftkv_raft::{can_follow, Input};
+use raftkv_raft::{Input, can_follow};
 
 use super::members::change;
-use super::net::{message_input, Net};
-use super::node::{heartbeat, id, members, rejection, reply, Image, HB};
+use super::net::{Net, message_input};
+use super::node::{HB, Image, heartbeat, id, members, rejection, reply};
 
 /// A configuration with these voters, from which one disk of each of the `removed` nodes was removed for good.
 fn configuration(voters: &[u32], removed: impl IntoIterator<Item = u32>) -> Configuration {

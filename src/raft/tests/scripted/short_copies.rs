@@ -4,7 +4,7 @@ use protocol::message::Message;
 use protocol::{NodeId, Term};
 
 use super::net::Net;
-use super::node::{id, Image, ET};
+use super::node::{ET, Image, id};
 
 /// A copy with the first `entries` entries of an original that had reached entry `mark`. All are of term 1.
 fn copy(entries: usize, mark: u64) -> Image {

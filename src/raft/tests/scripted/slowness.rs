@@ -5,8 +5,8 @@ use protocol::message::Message;
 use protocol::{Index, NodeId, Term};
 use raftkv_raft::{Input, Role};
 
-use super::net::{message_input, Net};
-use super::node::{heartbeat, id, Image, ET, HB};
+use super::net::{Net, message_input};
+use super::node::{ET, HB, Image, heartbeat, id};
 
 #[test]
 fn a_leader_that_nobody_could_replace_leads_on_and_serves_reads_c13() {

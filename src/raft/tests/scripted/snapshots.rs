@@ -3,10 +3,10 @@
 use base::time::Span;
 use protocol::message::{Envelope, Message};
 use protocol::{Index, NodeId, Term};
-use raftkv_raft::{limits, HeldFor, Input, Installed, LogReadResponse, LogReadResult, ReadPurpose, Retention};
+use raftkv_raft::{HeldFor, Input, Installed, LogReadResponse, LogReadResult, ReadPurpose, Retention, limits};
 
 use super::net::Net;
-use super::node::{heartbeat, id, members, rejection, reply, settings, Image, Snapshot, ET, HB};
+use super::node::{ET, HB, Image, Snapshot, heartbeat, id, members, rejection, reply, settings};
 use super::transfers::transfer;
 
 mod compaction;

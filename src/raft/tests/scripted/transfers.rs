@@ -4,8 +4,8 @@ use base::time::Span;
 use protocol::message::Message;
 use raftkv_raft::ProposeError;
 
-use super::net::{message_input, Net};
-use super::node::{heartbeat, ET, HB};
+use super::net::{Net, message_input};
+use super::node::{ET, HB, heartbeat};
 
 /// Asks node 0 to transfer leadership to node `to`. Returns whether the transfer started.
 pub fn transfer(net: &mut Net, to: u32) -> bool {

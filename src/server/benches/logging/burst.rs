@@ -9,7 +9,7 @@ use clap::Parser;
 use client::{Client, Settings};
 use config::ServeArgs;
 use log::info;
-use testkit::{wait_for, Ports};
+use testkit::{Ports, wait_for};
 
 /// The environment variable that selects the role of a process.
 pub const ROLE: &str = "LOGGING_ROLE";

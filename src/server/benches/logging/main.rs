@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use testkit::Ports;
 
-use burst::{Server, ROLE};
+use burst::{ROLE, Server};
 
 /// Number of puts per background load in one round.
 const PUTS: usize = 1_000;

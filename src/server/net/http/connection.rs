@@ -4,9 +4,9 @@
 use std::io::{self, Write as _};
 
 use base::time::{Span, Time};
-use front::limits::{discarded_bytes_max, DISCARD_MS};
+use front::limits::{DISCARD_MS, discarded_bytes_max};
 
-use super::{parse, Answer, Parsed, Request};
+use super::{Answer, Parsed, Request, parse};
 use crate::limits;
 use crate::net::discard::{Discard, Turn};
 use crate::net::sockets::Socket;

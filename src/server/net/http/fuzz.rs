@@ -1,6 +1,6 @@
 //! A fuzz target for the requests of the admin port.
 
-use super::{parse, Parsed};
+use super::{Parsed, parse};
 use crate::limits::ADMIN_HEAD_BYTES_MAX;
 
 /// Parses the input as the requests of one connection. The way in which it is split into packets must not decide what is served.

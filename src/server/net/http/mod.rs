@@ -6,8 +6,8 @@ pub mod fuzz;
 
 use std::fmt;
 
-use base64::prelude::{Engine as _, BASE64_STANDARD};
-use front::http::{dns_name_of, BadHead, Framing, RequestHead};
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use front::http::{BadHead, Framing, RequestHead, dns_name_of};
 
 use crate::limits;
 

@@ -12,7 +12,7 @@ use rustls::{CertificateError, Error, RootCertStore};
 use x509_parser::prelude::X509Certificate;
 
 use super::verifier::PROVIDER;
-use super::{certificate, go_chain, NodeRule};
+use super::{NodeRule, certificate, go_chain};
 
 /// A trusted root or intermediate CA. Two CAs are equal if they have the same name and key, even if their dates differ.
 #[derive(Clone, Debug)]

@@ -9,19 +9,19 @@ use std::{fmt, io};
 
 use client::Address;
 use rustls::client::{ResolvesClientCert, Resumption};
-use rustls::crypto::ring::kx_group;
 use rustls::crypto::CryptoProvider;
+use rustls::crypto::ring::kx_group;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{ClientHello, NoClientAuth, NoServerSessionStorage, ResolvesServerCert};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, ServerConfig, SignatureScheme, SupportedProtocolVersion};
 
-use super::chain::{verify_issued, TrustedCa, Usage};
-use super::material::{read_crls, read_revocations, Identity, Material};
-use super::revocations::{summarise, Revocations};
-use super::verifier::{dialling_hint, hint, ClientVerifier, NodeVerifier, RevocationVerifier, Trust, PROVIDER};
-use super::{certificate, Files, Mode, NodeRule, Policy, Session};
+use super::chain::{TrustedCa, Usage, verify_issued};
+use super::material::{Identity, Material, read_crls, read_revocations};
+use super::revocations::{Revocations, summarise};
+use super::verifier::{ClientVerifier, NodeVerifier, PROVIDER, RevocationVerifier, Trust, dialling_hint, hint};
+use super::{Files, Mode, NodeRule, Policy, Session, certificate};
 use crate::limits::tls::CA_CERTIFICATES_MAX;
 use crate::net::port::Port;
 use crate::net::stream::{Remote, Stream};

@@ -11,11 +11,11 @@
 use std::slice;
 use std::time::Duration;
 
-use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::CertificateError;
+use rustls::pki_types::{CertificateDer, UnixTime};
 use x509_parser::prelude::{KeyUsage, ParsedExtension, X509Certificate, X509Extension, X509Version};
 
-use super::chain::{verify_by_webpki, TrustedCa, Usage};
+use super::chain::{TrustedCa, Usage, verify_by_webpki};
 use super::errors::refusal;
 use super::{certificate, signature};
 

@@ -10,11 +10,11 @@ use rustls::sign::CertifiedKey;
 use rustls::{CertificateError, Error, InconsistentKeys};
 
 use super::certificate::{self, Validity};
-use super::chain::{verify_issued, TrustedCa, Usage};
+use super::chain::{TrustedCa, Usage, verify_issued};
 use super::pem::{FileError, PemFile};
 use super::revocations::Revocations;
-use super::verifier::{NodeVerifier, Trust, PROVIDER};
-use super::{ec_key, errors, go_chain, signature, AllowedNames, Files, KeyPair, NodeRule, DIALLING_FLAGS};
+use super::verifier::{NodeVerifier, PROVIDER, Trust};
+use super::{AllowedNames, DIALLING_FLAGS, Files, KeyPair, NodeRule, ec_key, errors, go_chain, signature};
 use crate::limits::tls::{CA_CERTIFICATES_MAX, CHAIN_BYTES_MAX};
 
 /// The contents of all TLS files. Comparing contents detects every kind of change: in place, by rename, or through a symlink.

@@ -22,10 +22,10 @@ mod verifier;
 use std::net::IpAddr;
 use std::path::PathBuf;
 
-use rustls::pki_types::DnsName;
 use rustls::CipherSuite;
+use rustls::pki_types::DnsName;
 
-pub use certificate::{hosts, is_loopback, user_names, UserNames, Validity};
+pub use certificate::{UserNames, Validity, hosts, is_loopback, user_names};
 pub use chain::usages_in_go;
 pub use credentials::Credentials;
 pub use errors::explain;

@@ -18,7 +18,7 @@ use rustls::{ClientConfig, CommonState, ServerConfig};
 
 use super::certificate;
 use crate::limits::tls::{CHUNK_BYTES, RECORD_BYTES_MAX};
-use crate::net::stream::{read_once, Received};
+use crate::net::stream::{Received, read_once};
 
 thread_local! {
     /// A scratch buffer for incoming or outgoing records.

@@ -2,8 +2,8 @@
 
 use std::ops::RangeInclusive;
 
-use rustls::pki_types::SignatureVerificationAlgorithm;
 use rustls::CertificateError;
+use rustls::pki_types::SignatureVerificationAlgorithm;
 use x509_parser::asn1_rs::Any;
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 use x509_parser::public_key::PublicKey;

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, LazyLock};
 
-use ring::digest::{digest, SHA256};
+use ring::digest::{SHA256, digest};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::ring::{cipher_suite, kx_group};
 use rustls::crypto::{self, CryptoProvider};
@@ -10,9 +10,9 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 
-use super::chain::{verify_issued, TrustedCa, Usage};
+use super::chain::{TrustedCa, Usage, verify_issued};
 use super::revocations::Revocations;
-use super::{certificate, signature, AllowedNames, NodeRule};
+use super::{AllowedNames, NodeRule, certificate, signature};
 
 /// The cryptographic algorithms of all ports (C-56). Nodes prefer AES-128-GCM, which is the cheapest.
 pub static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {

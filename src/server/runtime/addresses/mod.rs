@@ -18,7 +18,7 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use client::Address;
-use crossbeam_channel::{bounded, select, Receiver, Sender};
+use crossbeam_channel::{Receiver, Sender, bounded, select};
 use health::{Finding, Kind};
 use log::{info, warn};
 use mio::net::TcpStream;
@@ -26,12 +26,12 @@ use mio::net::TcpStream;
 use crate::limits;
 use crate::logging::lock;
 use crate::net::bound::Bound;
-use crate::net::listen::{has_address, is_outside, listen_too, Endpoint, HostName};
+use crate::net::listen::{Endpoint, HostName, has_address, is_outside, listen_too};
 use crate::net::timeout::timeout;
 use crate::net::tls::is_loopback;
 use crate::runtime::shared::process::Process;
 use crate::runtime::shared::settings::Config;
-use lookup::{look_up, look_up_members, Answer};
+use lookup::{Answer, look_up, look_up_members};
 use reach::{Advertised, Listening, Reach};
 use routes::{Choice, Routes};
 

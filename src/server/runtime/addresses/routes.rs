@@ -16,7 +16,7 @@ use if_addrs::IfAddr;
 use ipnet::IpNet;
 use notation::quoted;
 
-use super::lookup::{look_up_members, Answer};
+use super::lookup::{Answer, look_up_members};
 use super::record::{self, Interface};
 use crate::system;
 

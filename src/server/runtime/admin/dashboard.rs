@@ -2,7 +2,7 @@
 
 use std::sync::LazyLock;
 
-use base64::prelude::{Engine as _, BASE64_STANDARD};
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use diagnostics::Query;
 use engine::service::{Caller, Refusal};
 use protocol::reply::Reason;

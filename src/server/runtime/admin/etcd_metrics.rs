@@ -3,10 +3,10 @@
 use std::fmt::Write as _;
 
 use base::metrics::{Counter, Measure};
-use front::etcd::{member_id, API_VERSION};
 use front::ErrorKind;
-use protocol::reply::Role;
+use front::etcd::{API_VERSION, member_id};
 use protocol::NodeId;
+use protocol::reply::Role;
 
 use super::metrics::write_histogram;
 use crate::runtime::shared::process::Process;

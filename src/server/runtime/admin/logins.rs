@@ -10,7 +10,7 @@ use super::pending::Pending;
 use crate::net::http::{Answer, Basic, Request, Status};
 use crate::net::sockets::Key;
 use crate::net::stream::Stream;
-use crate::runtime::passwords::{caller_of, Attempt};
+use crate::runtime::passwords::{Attempt, caller_of};
 use crate::runtime::shared::process::Process;
 
 const FOR_USERS: &str = "this page needs the name and password, or the certificate, of a user";

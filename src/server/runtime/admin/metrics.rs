@@ -7,7 +7,7 @@ use base::metrics::{CoarseHistogram, Counter, Measure, Metrics, Unit};
 use base::time::{Span, Time};
 use protocol::reply::Build;
 
-use crate::runtime::shared::metrics_table::{Kind, Value, TABLE};
+use crate::runtime::shared::metrics_table::{Kind, TABLE, Value};
 use crate::runtime::shared::process::Process;
 use crate::system;
 

@@ -9,11 +9,9 @@ use front::http::is_allowed_host;
 use crate::net::http::Request;
 use crate::runtime::shared::process::Process;
 
-const FOR_DATA: &str =
-    "keys, values and clients are shown only after a login. To get one, run `raftkv user add NAME`. The setting \
+const FOR_DATA: &str = "keys, values and clients are shown only after a login. To get one, run `raftkv user add NAME`. The setting \
                         `dashboard-data` shows them to everyone who reaches this port";
-const FOR_HOST: &str =
-    "without a login, the dashboard's address must have localhost, an IP address or a name of this node. To \
+const FOR_HOST: &str = "without a login, the dashboard's address must have localhost, an IP address or a name of this node. To \
                         allow another name, such as that of a proxy, add it to the setting `etcd-allowed-hosts` and restart the node";
 
 /// Returns the reason why a request needs credentials, if it does. `query` is that of a request under `/api/`.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use base::time::Time;
 use engine::node::snapshot_fetcher::Wanted;
 use engine::node::snapshot_worker::SnapshotWorker;
-use log::{debug, Level};
+use log::{Level, debug};
 use mio::event::Event;
 use mio::{Interest, Registry, Token};
 

@@ -35,7 +35,7 @@ use crate::net::peer::PeerConnection;
 use crate::net::sockets::WAKER;
 use crate::runtime::connections::peers::Fetcher;
 use crate::runtime::connections::revoked::Revoked;
-use crate::runtime::plumbing::threads::{spawn, Place};
+use crate::runtime::plumbing::threads::{Place, spawn};
 use crate::runtime::shared::process::Process;
 use crate::{limits, system};
 use disk_space::SpaceMonitor;

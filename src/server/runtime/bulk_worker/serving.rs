@@ -13,11 +13,11 @@ use engine::node::snapshot_worker::SnapshotWorker;
 use engine::node::{log_reads, snapshot_server};
 use engine::replica::Published;
 use engine::service::Caller;
-use log::{warn, Level};
-use mio::event::Event;
+use log::{Level, warn};
 use mio::Registry;
-use protocol::log_fetch::{LogFetch, LogPage};
+use mio::event::Event;
 use protocol::NodeId;
+use protocol::log_fetch::{LogFetch, LogPage};
 use storage::wal::LogReader;
 
 use crate::logging::throttle::LogThrottle;

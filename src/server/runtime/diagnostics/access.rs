@@ -6,9 +6,9 @@ use diagnostics::{Order, Query};
 use engine::audit::{AuditResult, Audited};
 use engine::service::{Caller, Keys, Refusal};
 use kv::Users;
+use protocol::UserId;
 use protocol::reply::{Reason, Role};
 use protocol::timeline::Stamp;
-use protocol::UserId;
 
 use super::Reported;
 use crate::runtime::shared::process::Process;

@@ -7,22 +7,22 @@ use std::time::Duration;
 use base::account::Charge;
 use base::metrics::Measure;
 use diagnostics::{
-    judge_outages, Clients, Fitness, Freeze, FromJson, Machine, Missing, NodeDetails, NodeOverview, Ordered, Overview,
-    PeerDistance, Problem, Query, SlowRequests, Statuses, Text, ToJson, Top,
+    Clients, Fitness, Freeze, FromJson, Machine, Missing, NodeDetails, NodeOverview, Ordered, Overview, PeerDistance,
+    Problem, Query, SlowRequests, Statuses, Text, ToJson, Top, judge_outages,
 };
 use engine::replica::{Replica, Retention};
 use engine::service::{Caller, Refusal};
 use engine::unsupported::Refusals;
 use health::{Finding, Kind, Voters};
 use kv::Reader;
+use protocol::NodeId;
 use protocol::members::{Members, Vote};
 use protocol::reply::{Reason, ReplyBody, Role, Status};
 use protocol::users::DEFAULT_NAME;
-use protocol::NodeId;
 
 use super::access::Asker;
-use super::peers::{encoded_reply, Answered, NoAnswer, PeerThreads};
-use super::{freeze, leases, orders, thread_is_busy, timeline, witness, Reported};
+use super::peers::{Answered, NoAnswer, PeerThreads, encoded_reply};
+use super::{Reported, freeze, leases, orders, thread_is_busy, timeline, witness};
 use crate::runtime::shared::process::Process;
 use crate::system;
 
@@ -117,8 +117,7 @@ impl Survey {
     /// Asks all members. If one answer does not fit into the memory, the whole report is refused, because it would show
     /// a healthy member as missing.
     fn ask_all(&mut self, query: &Query) -> Result<Vec<(NodeId, Answered)>, Refusal> {
-        const NO_MEMORY: &str =
-            "the report does not fit into this node's memory for clients now: try again, ask another \
+        const NO_MEMORY: &str = "the report does not fit into this node's memory for clients now: try again, ask another \
              node, or raise client-bytes";
         let mut answers = self.peers.ask_all(&self.process, query);
         for answer in answers.iter_mut().filter_map(|(_, answer)| answer.as_mut().ok()) {

@@ -7,8 +7,8 @@ use engine::audit::{AuditResult, Audited};
 use engine::replica::Replica;
 use engine::service::Refusal;
 use log::warn;
-use protocol::reply::Reason;
 use protocol::UserId;
+use protocol::reply::Reason;
 
 use super::access::Asker;
 use super::thread_is_busy;

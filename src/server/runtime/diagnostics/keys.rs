@@ -17,9 +17,9 @@ use protocol::watch::Happened;
 use protocol::{Index, LogTime, UserId};
 
 use super::access::Asker;
-use super::{revisions, Reported};
+use super::{Reported, revisions};
 use crate::limits::diagnostics::{
-    COUNTS_MAX, COUNT_IDLE_MS, COUNT_PAUSE_US, COUNT_STEP_MS, DEPTH_MAX, KEYS_PER_PIN, PAGE_BYTES,
+    COUNT_IDLE_MS, COUNT_PAUSE_US, COUNT_STEP_MS, COUNTS_MAX, DEPTH_MAX, KEYS_PER_PIN, PAGE_BYTES,
 };
 use crate::runtime::shared::process::Process;
 use crate::system;
@@ -183,11 +183,7 @@ impl Keys {
             listed.push(version(happened, asker.shown(timeline.stamp_of(key, happened))));
             // An object is decoded whole, while the store is pinned.
             let cost = |version: &Version| {
-                if version.object.is_some() {
-                    version.value_bytes
-                } else {
-                    version.value_bytes.min(SHOWN_BYTES)
-                }
+                if version.object.is_some() { version.value_bytes } else { version.value_bytes.min(SHOWN_BYTES) }
             };
             bytes += listed.last().map_or(0, cost);
         }

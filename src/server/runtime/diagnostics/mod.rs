@@ -22,7 +22,7 @@ mod witness;
 use std::io;
 use std::sync::{Arc, Mutex, OnceLock};
 
-use crossbeam_channel::{bounded, Receiver, Sender};
+use crossbeam_channel::{Receiver, Sender, bounded};
 use diagnostics::{Activity, Query};
 use engine::replica::Replica;
 use engine::service::{Caller, Refusal};
@@ -34,8 +34,8 @@ use crate::limits::diagnostics::QUERIES_WAITING_MAX;
 use crate::runtime::plumbing::errands::Errands;
 use crate::runtime::shared::events::Conditions;
 use crate::runtime::shared::process::Process;
-pub(super) use access::audit;
 use access::Asker;
+pub(super) use access::audit;
 pub(super) use peers::{answer, is_query};
 
 /// A report in JSON.

@@ -8,11 +8,11 @@ use base::time::Span;
 use diagnostics::{Activity, BusyClient, ClientGroup, ClientId, Clients, HotKey, NodeDetails, Query, ToJson};
 use engine::service::Refusal;
 use front::{ClientInfo, Protocol, RequestKind};
-use protocol::reply::Reason;
 use protocol::UserId;
+use protocol::reply::Reason;
 
 use super::timeline::Sampler;
-use super::{freeze, orders, thread_is_busy, witness, Reported};
+use super::{Reported, freeze, orders, thread_is_busy, witness};
 use crate::limits::diagnostics::{CLIENT_GROUPS_MAX, HOLDERS_MAX, SAMPLING_PERIOD_MS};
 use crate::runtime::io_loop::IoLoop;
 use crate::runtime::shared::process::Process;

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use diagnostics::{ClientId, Limit, NodeOrdered, Order, Selection, SlowRequest, SlowRequests, Subject};
 use engine::service::Refusal;
-use front::limits::RATE_LIMITS_MAX;
 use front::ClientInfo;
+use front::limits::RATE_LIMITS_MAX;
 use kv::Users;
 use log::info;
 use protocol::reply::Reason;

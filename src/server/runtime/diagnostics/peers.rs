@@ -5,26 +5,26 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use base::account::Charge;
 use base::limits::MEMBERS_MAX;
-use crossbeam_channel::{bounded, Receiver, RecvTimeoutError, Sender, TryRecvError};
+use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, TryRecvError, bounded};
 use diagnostics::Query;
 use engine::service::Refusal;
 use log::debug;
 use protocol::format::{Hello, HelloReply, Purpose};
 use protocol::reply::{Effect, NodeStatus, Reason, Reply, ReplyBody, ReplyHeader, Status};
 use protocol::request::{Request, RequestHeader};
-use protocol::{frame, Group, Index, NodeId, RequestId};
+use protocol::{Group, Index, NodeId, RequestId, frame};
 
 use super::node;
+use crate::limits::PEER_READ_BUFFER_BYTES;
 use crate::limits::diagnostics::{
     NODE_REPORT_BYTES_MAX, PEER_IDLE_MS, PEER_TIMEOUT_MS, PEER_WAIT_MS, REPORT_EXPANSION, THREAD_STACK_BYTES,
 };
-use crate::limits::PEER_READ_BUFFER_BYTES;
 use crate::net::blocking::Blocking;
 use crate::net::peer::PeerConnection;
 use crate::net::stream::Stream;
@@ -190,10 +190,10 @@ fn connect(process: &Process, (node, addresses): &(NodeId, Vec<String>)) -> Resu
         HelloReply::Accepted(theirs) if (theirs.node, theirs.cluster) == (*node, cluster) => {}
         HelloReply::Accepted(_) => return Err(NoAnswer::Silent("another node answers at its address".to_owned())),
         HelloReply::Refused(_) if cluster.0 == 0 => {
-            return refused("it runs, but gives no report to a node that has no cluster yet")
+            return refused("it runs, but gives no report to a node that has no cluster yet");
         }
         HelloReply::Refused(refusal) if refusal.reason == Reason::WrongCluster => {
-            return refused("it runs, but does not belong to this cluster yet")
+            return refused("it runs, but does not belong to this cluster yet");
         }
         HelloReply::Refused(refusal) => return refused(&refusal.text),
     }

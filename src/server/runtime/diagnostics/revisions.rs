@@ -6,9 +6,9 @@ use base::time;
 use diagnostics::{Revision, RevisionList};
 use engine::service::Refusal;
 use kv::{Reader, Timeline};
+use protocol::Index;
 use protocol::keys::prefix_end;
 use protocol::timeline::{RevisionSummary, Span};
-use protocol::Index;
 
 use super::access::Asker;
 use crate::limits::diagnostics::{COUNT_PAUSE_US, COUNT_STEP_MS};

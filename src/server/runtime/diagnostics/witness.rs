@@ -13,7 +13,7 @@ use protocol::reply::Reason;
 use super::access::Asker;
 use super::thread_is_busy;
 use crate::runtime::shared::process::Process;
-use crate::runtime::witness::{place_of, PairFacts, Taken};
+use crate::runtime::witness::{PairFacts, Taken, place_of};
 use crate::system;
 
 /// The voters' answers to [`Query::NodeWitness`](diagnostics::Query::NodeWitness) with this trial.

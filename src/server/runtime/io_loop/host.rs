@@ -2,8 +2,8 @@
 
 use std::io::{self, Write as _};
 use std::os::fd::AsFd as _;
-use std::sync::atomic::Ordering;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use base::account::TLS_BYTES;
 use base::mailbox::{Parking, Sender};
@@ -35,7 +35,7 @@ use crate::runtime::admin;
 use crate::runtime::bulk_worker::{Download, PartRequest};
 use crate::runtime::connections::socket_buffers;
 use crate::runtime::diagnostics::Reported;
-use crate::runtime::passwords::{caller_of, Attempt};
+use crate::runtime::passwords::{Attempt, caller_of};
 use crate::runtime::plumbing::threads::Place;
 use crate::runtime::shared::process::Process;
 use crate::{limits, logging, system};

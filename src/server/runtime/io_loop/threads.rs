@@ -12,8 +12,8 @@ use crate::net::accept::Listeners;
 use crate::net::port::Port;
 use crate::runtime::bulk_worker::Download;
 use crate::runtime::handshakes;
-use crate::runtime::plumbing::errands::{errands, Errands};
-use crate::runtime::plumbing::threads::{spawn, Place, Running};
+use crate::runtime::plumbing::errands::{Errands, errands};
+use crate::runtime::plumbing::threads::{Place, Running, spawn};
 use crate::runtime::raft_loop::{Completions, IoLink, Requests};
 use crate::runtime::shared::process::Process;
 

@@ -1,11 +1,11 @@
 //! A running server: reloading its settings on SIGHUP, and stopping it.
 
-use std::sync::{mpsc, Arc};
+use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use log::{info, warn};
 
-use crate::runtime::plumbing::threads::{end, Running};
+use crate::runtime::plumbing::threads::{Running, end};
 use crate::runtime::shared::process::Process;
 use crate::runtime::shared::settings::Config;
 use crate::supervisor::Supervisor;

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use base::disk::{Disk, Failed};
 use base::{exit, limits};
-use datadir::data_directory::{is_log_or_meta, DataDirectory, FormerIdentity};
+use datadir::data_directory::{DataDirectory, FormerIdentity, is_log_or_meta};
 use datadir::enrol::{self, Place};
 use datadir::recover::Epochs;
 use datadir::{layout, restore};
@@ -16,9 +16,9 @@ use protocol::member_list::BackupMark;
 use storage::space::{self, Space};
 use storage::wal;
 
+use crate::runtime::StartError;
 use crate::runtime::shared::process::Process;
 use crate::runtime::shared::settings::Config;
-use crate::runtime::StartError;
 use crate::system;
 
 /// Runs `second` on a thread of its own, or after `first` if no thread can be started.

@@ -1,7 +1,7 @@
 //! A flag that asks a thread to stop, and the report of a stop that leaves no safety copy.
 
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use base::mailbox::Parking;
 use engine::replica::LastCopy;

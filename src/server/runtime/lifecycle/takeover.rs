@@ -9,8 +9,8 @@ use datadir::takeover::{self, Takeover};
 use health::{Finding, Kind};
 use log::info;
 
-use crate::runtime::shared::settings::Config;
 use crate::runtime::StartError;
+use crate::runtime::shared::settings::Config;
 use crate::{logging, system};
 
 /// Converts etcd's data, if the node was started as etcd in a directory of etcd.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::mailbox::Parking;
-use crossbeam_channel::{bounded, Receiver, Sender};
+use crossbeam_channel::{Receiver, Sender, bounded};
 
 use crate::limits::diagnostics::{QUERIES_WAITING_MAX, THREAD_WAIT_MS};
 

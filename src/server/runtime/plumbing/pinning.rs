@@ -4,7 +4,7 @@
 
 use log::{info, warn};
 use rustix::process::getpid;
-use rustix::thread::{sched_getaffinity, sched_setaffinity, CpuSet};
+use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 
 /// The core of the raft thread, followed by those of the io threads. The list is empty if threads are not pinned.
 #[derive(Debug, Default)]

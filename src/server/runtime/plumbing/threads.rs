@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use base::mailbox::{link, Batch, Parking, Receiver, Sender, ThreadPark, Wake};
+use base::mailbox::{Batch, Parking, Receiver, Sender, ThreadPark, Wake, link};
 use mio::{Events, Poll, Waker};
 
 use crate::net::sockets::WAKER;

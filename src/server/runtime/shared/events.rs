@@ -7,8 +7,8 @@ use std::sync::{Mutex, PoisonError};
 use base::time::Span;
 use diagnostics::{Event, EventKind, Outage};
 use engine::replica::Published;
-use protocol::configuration::Configuration;
 use protocol::NodeId;
+use protocol::configuration::Configuration;
 
 use crate::limits::diagnostics::EVENTS_MAX;
 use crate::system;

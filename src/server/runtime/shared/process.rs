@@ -10,7 +10,7 @@ use base::random::SplitMix64;
 use base::time::Time;
 use datadir::data_directory::DataDirectory;
 use engine::replica::{Published, Stop};
-use front::{etcd, redis, Protocol};
+use front::{Protocol, etcd, redis};
 use health::{Finding, Kind, Probe, Vitals};
 use protocol::members::Members;
 use protocol::reply::{Build, NodeStatus};

@@ -187,11 +187,7 @@ impl Config {
 
     /// The port that serves native clients.
     pub(in crate::runtime) fn native_port(&self) -> Port {
-        if self.listen_client.0.is_empty() {
-            Port::Etcd
-        } else {
-            Port::Clients
-        }
+        if self.listen_client.0.is_empty() { Port::Etcd } else { Port::Clients }
     }
 
     /// The TLS policy of the admin port, unless that port has no TLS.

@@ -4,11 +4,11 @@
 use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-use crossbeam_channel::{bounded, Receiver, Sender};
+use crossbeam_channel::{Receiver, Sender, bounded};
 use log::{info, warn};
+use protocol::NodeId;
 use protocol::configuration::Configuration;
 use protocol::pair::Witness;
-use protocol::NodeId;
 use s3::witness::Store;
 
 use super::WitnessThreads;

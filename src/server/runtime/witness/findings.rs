@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use base::time::{Span, Time};
 use engine::replica::{EpochState, Holder, PairCondition};
-use health::{named, Finding, Kind, Side, NO_LEADER_IN_PAIR};
+use health::{Finding, Kind, NO_LEADER_IN_PAIR, Side, named};
 use protocol::configuration::Configuration;
 use protocol::{Incarnation, NodeId};
 
-use super::{place_of, Reach};
+use super::{Reach, place_of};
 use crate::runtime::shared::process::Process;
 
 /// The way out if both members run, and the latest directory of one cannot be put back (C-389).

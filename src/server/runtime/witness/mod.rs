@@ -15,7 +15,7 @@ mod trial;
 use std::io;
 use std::sync::{Arc, Mutex};
 
-use crossbeam_channel::{bounded, Receiver, Sender};
+use crossbeam_channel::{Receiver, Sender, bounded};
 use diagnostics::WitnessPlace;
 use engine::replica::{BucketAction, BucketAnswer, BucketRequest, Holder, Input, Replica};
 use log::debug;
@@ -129,11 +129,7 @@ fn attempt(store: &Store, id: u64, action: BucketAction) -> Result<BucketAnswer,
     Ok(match action {
         BucketAction::Create(object, holder) => {
             let is_created = store.create(&object.name(id), holder.to_string().as_bytes())?;
-            if is_created {
-                BucketAnswer::Created
-            } else {
-                BucketAnswer::Exists
-            }
+            if is_created { BucketAnswer::Created } else { BucketAnswer::Exists }
         }
         BucketAction::Read(object) => {
             let contents = store.read(&object.name(id))?;

@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use diagnostics::Trial;
-use protocol::pair::Witness;
 use protocol::NodeId;
+use protocol::pair::Witness;
 use s3::witness::Store;
 
 use super::thread;

@@ -1,10 +1,10 @@
 //! The history in a snapshot file: its times and authors, and its keys at earlier revisions.
 
+use protocol::UserId;
 use protocol::command::Operation;
 use protocol::history::HistoryAction;
 use protocol::timeline::{CLOCK_CORRECTION_LEVEL, STAMPS_LEVEL};
 use protocol::transaction::{Step, TransactionBuilder, Ttl};
-use protocol::UserId;
 
 use super::*;
 

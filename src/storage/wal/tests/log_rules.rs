@@ -1,6 +1,6 @@
 //! The counterexamples that motivate the log's contracts, as tests.
 
-use super::record::{write_batch, write_entry, Batch, FilePosition, BATCH_BYTES, RECORDS_AT};
+use super::record::{BATCH_BYTES, Batch, FilePosition, RECORDS_AT, write_batch, write_entry};
 use super::*;
 
 /// C-4: of an unsynced batch with entries 10, 11 and 12, only the last two reach the disk. The node then appends a different entry 10 of the

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use base::exit;
 use base::time::{Span, Time};
 use engine::limits::SOLE_FOUNDER_LISTENS_MS;
-use engine::replica::{awaits_promotion, Stop};
+use engine::replica::{Stop, awaits_promotion};
 use protocol::configuration::Configuration;
 use protocol::format::{Hello, Member};
 use protocol::{ClusterId, Incarnation, NodeId, Term};

@@ -6,7 +6,7 @@ use base::disk::VirtualDisk;
 use base::time::{Span, Time};
 use datadir::data_directory::ASIDE;
 use datadir::enrol::Flags;
-use engine::replica::{awaits_promotion, Called, Completion, Input, ReplyTo, Request, WriteResult};
+use engine::replica::{Called, Completion, Input, ReplyTo, Request, WriteResult, awaits_promotion};
 use protocol::command::Command;
 use protocol::configuration::Configuration;
 use protocol::member_calls::{CallError, MemberCall};
@@ -16,7 +16,7 @@ use super::forks::Fork;
 use super::live_copies::LiveCopies;
 use super::startup::dir;
 use super::strangers::Strangers;
-use super::{host_at, peer_address, peer_url, Action, DiskHistory};
+use super::{Action, DiskHistory, host_at, peer_address, peer_url};
 use crate::nemesis::links_of;
 use crate::node::Node;
 use crate::oracle::violated;
@@ -645,7 +645,7 @@ impl World {
             Some(Step::Outage(member, _)) => return Some(format!("no write is acknowledged without h{member}")),
             Some(Step::Stuck { best, .. }) => return Some(format!("h{best} names no way out of a rollback")),
             Some(Step::Fork(_)) => {
-                return Some("C-284: the majority does not serve, or the fork is not named".to_owned())
+                return Some("C-284: the majority does not serve, or the fork is not named".to_owned());
             }
             _ => {}
         }

@@ -8,8 +8,8 @@
 
 use base::disk::VirtualDisk;
 use base::time::{Span, Time};
-use protocol::configuration::Configuration;
 use protocol::Term;
+use protocol::configuration::Configuration;
 
 use super::deployer::Step;
 use crate::oracle::violated;

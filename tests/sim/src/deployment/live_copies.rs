@@ -11,7 +11,7 @@ use protocol::configuration::Configuration;
 use protocol::{Incarnation, Index, RequestId};
 
 use super::deployer::Step;
-use super::{host_at, Action};
+use super::{Action, host_at};
 use crate::node::Node;
 use crate::oracle::violated;
 use crate::world::World;

@@ -16,7 +16,7 @@ use storage::space::Space;
 use storage::wal::Options;
 
 use super::peer_url;
-use crate::node::{open_with_reserves, unopened, Node, DATA};
+use crate::node::{DATA, Node, open_with_reserves, unopened};
 use crate::oracle::violated;
 use crate::world::World;
 

@@ -392,11 +392,7 @@ fn outcome(action: &Action, old: Option<&Found>) -> Result<(Answer, Option<Value
         Action::Remove { .. } => Ok((Answer::Removed, None)),
         Action::CompareAndSet { expected, value, .. } => {
             let held = old.and_then(|old| old.revision).unwrap_or(0);
-            if held == *expected {
-                Ok(made(value))
-            } else {
-                Err(Answer::Mismatch)
-            }
+            if held == *expected { Ok(made(value)) } else { Err(Answer::Mismatch) }
         }
         Action::Increment { by, .. } => {
             let number = old.map_or(Some(0), |old| std::str::from_utf8(&old.value).ok()?.parse::<i64>().ok());

@@ -152,11 +152,7 @@ fn write(state: &State, action: &Action, index: Option<u64>, answer: Option<&Ans
 }
 
 fn created_or_updated(held: Option<&Cell>) -> Answer {
-    if held.is_some() {
-        Answer::Updated
-    } else {
-        Answer::Created
-    }
+    if held.is_some() { Answer::Updated } else { Answer::Created }
 }
 
 fn batch(state: &State, actions: &[Action], index: Option<u64>, answer: Option<&Answer>) -> Option<State> {

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use base::time::{Span, Time};
 use engine::replica::{BucketAction, BucketAnswer, BucketObject, BucketRequest, Holder, Input};
-use protocol::pair::Ticket;
 use protocol::Incarnation;
+use protocol::pair::Ticket;
 
 use super::PairEvent;
 use crate::oracle::violated;

@@ -2,8 +2,8 @@
 
 use base::time::Span;
 
-use super::{configuration, PairEvent};
-use crate::nemesis::{links_of, Nemesis};
+use super::{PairEvent, configuration};
+use crate::nemesis::{Nemesis, links_of};
 use crate::network::SlowLink;
 use crate::random::Random;
 use crate::schedule::MemberOperation;

@@ -2,9 +2,9 @@
 
 use base::time::Span;
 use engine::replica::Retention;
-use protocol::command::Command;
-use protocol::history::{HistoryAction, EVERYTHING};
 use protocol::Index;
+use protocol::command::Command;
+use protocol::history::{EVERYTHING, HistoryAction};
 use support::cluster::MemoryCluster;
 use support::grpc::Message;
 

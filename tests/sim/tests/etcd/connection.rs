@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use httlib_hpack::Decoder;
-use support::grpc::{self, Message, DATA, END_HEADERS, HEADERS, PING, RST_STREAM, SETTINGS, WINDOW_UPDATE};
+use support::grpc::{self, DATA, END_HEADERS, HEADERS, Message, PING, RST_STREAM, SETTINGS, WINDOW_UPDATE};
 
 use super::servers::{Server, Socket};
 

@@ -270,9 +270,9 @@ fn replies_to_a_large_revision(is_between: bool) -> Vec<usize> {
         let mut received = Vec::new();
         calls.take_input(&cluster.receive(socket), &mut received);
         let replies = Vec::from_iter(received.iter().filter(|(id, _)| *id == stream));
-        assert!(replies
-            .iter()
-            .all(|(_, reply)| matches!(reply, Received::Message(reply) if reply.all(11).count() == 2)));
+        assert!(
+            replies.iter().all(|(_, reply)| matches!(reply, Received::Message(reply) if reply.all(11).count() == 2))
+        );
         replies.len()
     };
     let replies: Vec<usize> = (0..40).map(replies_of_iteration).collect();
@@ -299,9 +299,9 @@ fn put_beside_counts(previous: &[u8]) {
     for batch in 0..10_u32 {
         let mut builder = TransactionBuilder::default();
         let keys: Vec<String> = (0..4_000).map(|number| format!("k/{batch}/{number}")).collect();
-        assert!(keys
-            .iter()
-            .all(|key| builder.then(Step::change(Operation::Update { key: key.as_bytes(), value: b"" }))));
+        assert!(
+            keys.iter().all(|key| builder.then(Step::change(Operation::Update { key: key.as_bytes(), value: b"" })))
+        );
         client.server.cluster.execute(&Command::Transaction(builder.transaction()));
     }
     let [counter, other] = [(); 2].map(|()| client.server.cluster.connect(0, Protocol::Etcd));

@@ -1,14 +1,14 @@
 //! The life of a login: the renewal and expiry of its token, its end, and the leases that it may hold.
 
 use base::time::Span;
+use front::Protocol;
 use front::etcd::{Access, TokenTtl};
 use front::redis::Mode;
-use front::Protocol;
 use kv::limits::TOKENS_PER_USER_MAX;
+use protocol::LogTime;
 use protocol::command::Command;
 use protocol::password::PasswordHash;
 use protocol::users::{Rights, UserAction, UserChange};
-use protocol::LogTime;
 use serde_json::Value;
 use support::cluster::MemoryCluster;
 

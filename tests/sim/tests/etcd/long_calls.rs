@@ -5,7 +5,7 @@ use protocol::users::{Rights, UserAction};
 use support::grpc::Message;
 
 use super::connection::{Connection, Received};
-use super::logins::{change, logged_in, token_from, IDLE, INVALID};
+use super::logins::{IDLE, INVALID, change, logged_in, token_from};
 use super::script::Player;
 use super::servers::{Raftkv, Server as _};
 

@@ -4,7 +4,7 @@
 use base::time::Span;
 use front::Protocol;
 use protocol::NodeId;
-use serde_json::{json, Value as Json};
+use serde_json::{Value as Json, json};
 use support::cluster::MemoryCluster;
 
 /// Makes a call of the gateway at `node`, and waits up to ten seconds for its reply.

@@ -3,7 +3,7 @@
 use base::time::Span;
 use front::Protocol;
 use protocol::command::{Command, Operation};
-use protocol::history::{HistoryAction, EVERYTHING};
+use protocol::history::{EVERYTHING, HistoryAction};
 use protocol::transaction::{Step, TransactionBuilder};
 use support::cluster::{MemoryCluster, Socket};
 use support::grpc::Message;

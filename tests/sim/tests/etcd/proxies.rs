@@ -3,7 +3,7 @@
 use base::time::Span;
 use front::etcd::{Access, Keepalive};
 use support::cluster::MemoryCluster;
-use support::grpc::{self, Frame, Message, DATA, END_HEADERS, GOAWAY, HEADERS, RST_STREAM};
+use support::grpc::{self, DATA, END_HEADERS, Frame, GOAWAY, HEADERS, Message, RST_STREAM};
 
 use super::connection::{Connection, Received};
 use super::script::Player;

@@ -10,9 +10,9 @@ use front::Protocol;
 use kv::{History, Reader};
 use protocol::command::Command;
 use protocol::password::PasswordHash;
-use protocol::users::{Rights, UserAction, UserChange, DEFAULT_NAME};
+use protocol::users::{DEFAULT_NAME, Rights, UserAction, UserChange};
 use support::cluster::{self, MemoryCluster};
-use testkit::{wait_for, Ports};
+use testkit::{Ports, wait_for};
 
 /// The number of a connection.
 pub type Socket = usize;

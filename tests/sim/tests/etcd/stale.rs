@@ -3,8 +3,8 @@
 use base::limits::thresholds::DISK_WAIT_MS;
 use base::time::Span;
 use engine::replica::Input;
-use front::redis::Mode;
 use front::Protocol;
+use front::redis::Mode;
 use protocol::command::Command;
 use protocol::message::Capacity;
 use protocol::users::{UserAction, UserChange};

@@ -96,11 +96,7 @@ fn take_bytes(text: &mut &str) -> Vec<u8> {
 }
 
 fn take_count(text: &mut &str) -> usize {
-    if skip(text, "*") {
-        take_word(text).parse().expect("a count")
-    } else {
-        1
-    }
+    if skip(text, "*") { take_word(text).parse().expect("a count") } else { 1 }
 }
 
 fn take_word<'t>(text: &mut &'t str) -> &'t str {

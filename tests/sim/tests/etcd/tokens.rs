@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 
 use base::time::Span;
-use front::etcd::{Access, TokenTtl};
 use front::Protocol;
+use front::etcd::{Access, TokenTtl};
 use kv::limits::{TOKENS_MAX, TOKENS_PER_USER_MAX};
+use protocol::LogTime;
 use protocol::command::Command;
 use protocol::password::PasswordHash;
-use protocol::users::{Rights, UserAction, UserChange, DEFAULT_NAME};
-use protocol::LogTime;
+use protocol::users::{DEFAULT_NAME, Rights, UserAction, UserChange};
 use serde_json::Value;
 use support::cluster::{MemoryCluster, Socket};
 

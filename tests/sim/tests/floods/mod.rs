@@ -8,13 +8,13 @@ mod slow;
 use std::cell::RefCell;
 
 use engine::service::Caller;
-use front::redis::Mode;
 use front::Protocol;
+use front::redis::Mode;
+use protocol::RequestId;
 use protocol::command::Command;
 use protocol::format::Hello;
 use protocol::request::{Request, RequestHeader};
 use protocol::users::{Rights, UserAction, UserChange};
-use protocol::RequestId;
 use support::cluster::{MemoryCluster, Socket};
 use support::grpc::{self, Frame, Message};
 use support::{resp, rig};

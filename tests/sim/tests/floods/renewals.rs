@@ -1,8 +1,8 @@
 //! Renewals of leases, in turn and on a timer, at the leader and at a follower (C-44).
 
 use base::time::Span;
-use protocol::command::Leases;
 use protocol::SessionId;
+use protocol::command::Leases;
 
 use super::*;
 

@@ -6,7 +6,7 @@ use diagnostics::{SlowRequest, SlowRequests};
 use engine::audit::LogKeys;
 use engine::limits::{SLOW_BURST_PER_CONNECTION, SLOW_LINES_BURST, SLOW_REQUESTS_KEPT};
 use engine::replica::Wait;
-use engine::slow::{cluster_stage, Ending};
+use engine::slow::{Ending, cluster_stage};
 use protocol::watch::Watch;
 
 use super::*;

@@ -147,11 +147,7 @@ pub fn generate(seed: u64, shape: &Shape) -> Generated {
                     history.asked_again(operation);
                     let action = &history.operations[operation].action;
                     copies.extend((shape.copies && action.writes()).then(|| action.clone()));
-                    if shape.copies {
-                        Client::Asked(operation)
-                    } else {
-                        Client::Idle
-                    }
+                    if shape.copies { Client::Asked(operation) } else { Client::Idle }
                 }
                 _ => Client::Idle,
             },

@@ -8,8 +8,8 @@ use protocol::format::{ClusterIdentity, HardState, Member};
 use protocol::{Chain, ClusterId, Entry, EntryId, EntryKind, Incarnation, Index, LogTime, NodeId, Position, Term};
 use storage::wal::{Options, Wal};
 
-use super::forged_log::{recovers_forged_log, FORGED};
 use super::Input;
+use super::forged_log::{FORGED, recovers_forged_log};
 
 pub(super) const DIR: &str = "/node";
 const CLUSTER: ClusterId = ClusterId(77);

@@ -13,8 +13,7 @@ const CALLS: [(&str, &str); 5] = [
     ("/etcdserverpb.KV/DeleteRange", "kv/deleterange"),
     ("/etcdserverpb.KV/Compact", "kv/compaction"),
 ];
-const NAMES: &str =
-    "key range_end value revision limit sort_order sort_target prev_kv ignore_value lease compare success failure \
+const NAMES: &str = "key range_end value revision limit sort_order sort_target prev_kv ignore_value lease compare success failure \
     target result mod_revision request_put request_range request_delete_range request_txn";
 const VALUES: &str =
     r#""YQ==" "Yg==" "AA==" "" "!" 0 1 2 "-1" 1e99 "9223372036854775808" true null "MOD" "DESCEND" [ }"#;

@@ -19,9 +19,9 @@ use protocol::{Entry, EntryId, EntryKind, Incarnation, Index, Position, Term};
 use raft::TermRun;
 use storage::wal::{Recovered, Wal};
 
-use super::disk::{options, DIR};
-use super::raft::{drive, identity, CLUSTER};
 use super::Input;
+use super::disk::{DIR, options};
+use super::raft::{CLUSTER, drive, identity};
 
 /// The first byte of an input for this module.
 pub(super) const FORGED: u8 = 0xff;

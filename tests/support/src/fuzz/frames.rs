@@ -13,7 +13,7 @@ use protocol::reply::Reply;
 use protocol::request::Request;
 use protocol::snapshot::Transfer;
 use protocol::watch::Events;
-use protocol::{split, Frame};
+use protocol::{Frame, split};
 
 use super::Input;
 

@@ -11,8 +11,7 @@ const PIECES: [&str; 12] =
 const NAMES: &str = "get set incr incrby decrby incrbyfloat append getrange getex getdel getset mget mset msetnx del delex rename \
     expire pexpire expireat pexpireat ttl expiretime persist multi exec discard watch unwatch select scan keys dbsize randomkey flushdb \
     kv.rev kv.cas kv.range kv.session eval evalsha script hello reset client command config info sentinel ping";
-const WORDS: &str =
-    "a b 0 1 2 3 -1 1.5e20 9223372036854775807 -9223372036854775808 nx xx gt lt get ex pxat keepttl ifeq match count \
+const WORDS: &str = "a b 0 1 2 3 -1 1.5e20 9223372036854775807 -9223372036854775808 nx xx gt lt get ex pxat keepttl ifeq match count \
     limit open close incr * [^a-  @db1/a list return(0) return;redis.call('incrby',KEYS[1],ARGV[1])";
 
 /// Checks that parsing byte by byte yields the same commands as parsing all at once. If the first byte is odd, each later byte selects a

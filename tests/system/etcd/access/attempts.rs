@@ -3,9 +3,9 @@
 use std::io::{Read, Write};
 
 use protocol::format::{Hello, HelloReply, Member, Purpose};
-use protocol::{frame, NodeId};
+use protocol::{NodeId, frame};
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
-use support::grpc::{self, Frame, Message, DATA, END_HEADERS, HEADERS};
+use support::grpc::{self, DATA, END_HEADERS, Frame, HEADERS, Message};
 
 use crate::etcd::deployed::plain;
 use crate::tls::pki::{self, Identity};

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
-use rcgen::{date_time_ymd, CertificateParams, DnType, DnValue, IsCa, SerialNumber};
+use rcgen::{CertificateParams, DnType, DnValue, IsCa, SerialNumber, date_time_ymd};
 
 use crate::tls::pki::{self, Identity};
 

@@ -13,7 +13,7 @@ use std::fmt::Write as _;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use setups::{Program, LATER, RECORDED};
+use setups::{LATER, Program, RECORDED};
 
 const ADMITS: bool = true;
 const REFUSES: bool = false;

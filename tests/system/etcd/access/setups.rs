@@ -4,11 +4,11 @@ use std::process::Command;
 
 use support::grpc::Message;
 
+use super::Results;
 use super::attempts::Caller;
 use super::certificates::{Certificates, ELSEWHERE};
-use super::Results;
 use crate::etcd::deployed::Deployed;
-use crate::harness::{wait_until, LONG};
+use crate::harness::{LONG, wait_until};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Program {

@@ -8,11 +8,11 @@ use std::time::{Duration, Instant};
 use base::limits::STORED_VALUE_BYTES_MAX;
 use base::random::SplitMix64;
 use protocol::SessionId;
-use rustix::event::{poll, PollFd, PollFlags, Timespec};
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustls::{ClientConfig, ClientConnection};
 use socket2::{Domain, Socket, Type};
 
-use super::draw::{pick, Draw, Known};
+use super::draw::{Draw, Known, pick};
 use super::script::{Command, Script};
 
 /// The most that all connections of a burst send.

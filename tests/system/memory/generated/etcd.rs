@@ -1,8 +1,8 @@
 //! Generates a request for each method of the etcd port, from the server's table of messages.
 
+use front::etcd::Route;
 use front::etcd::limits::OPERATIONS_MAX;
 use front::etcd::wire::table::{Field, Kind, Schema};
-use front::etcd::Route;
 use support::grpc::Message;
 
 use super::draw::Draw;

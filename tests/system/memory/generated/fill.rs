@@ -6,7 +6,7 @@ use std::time::Duration;
 use client::{Action, Client, Command, Error, HistoryAction, Operation, Reason, Request, ScanOptions, Step};
 use client::{Submission, Token, TransactionBuilder};
 
-use super::draw::{key, ALL_KEYS, CLASS_VALUE_BYTES, STANDING_LEASES};
+use super::draw::{ALL_KEYS, CLASS_VALUE_BYTES, STANDING_LEASES, key};
 
 /// About the memory that a key takes beside its value.
 const KEY_BYTES: u64 = 120;

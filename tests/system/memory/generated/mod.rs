@@ -28,24 +28,24 @@ use std::time::{Duration, Instant};
 use base::limits::memory::request_bytes_within;
 use base::random::SplitMix64;
 use client::{Client, HistoryAction, NodeId, Reason};
+use protocol::SessionId;
 use protocol::format::Hello;
 use protocol::request::Request;
-use protocol::SessionId;
 use rustls::ClientConfig;
 use testkit::Ports;
 
-pub use self::audit::anonymous_bytes;
 use self::audit::Audit;
 pub(super) use self::audit::Metrics;
+pub use self::audit::anonymous_bytes;
 use self::burst::{Burst, Manner, Plan};
 use self::cgroup::Cgroup;
-use self::draw::{pick, Draw, Known, CLASS_VALUE_BYTES};
+use self::draw::{CLASS_VALUE_BYTES, Draw, Known, pick};
 use self::script::Command;
 use self::steady::Steady;
 use super::ordinary;
 use crate::harness::raw::{encoded_hello, read_frame};
-use crate::harness::{wait_until, Cluster};
-use crate::tls::pki::{client_config, Identity};
+use crate::harness::{Cluster, wait_until};
+use crate::tls::pki::{Identity, client_config};
 
 const MEMORY_MIB: [u64; 3] = [128, 256, 1024];
 /// The keys that are written first and written again later, in percent of their limit.

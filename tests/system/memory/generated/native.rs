@@ -1,14 +1,14 @@
 //! Generates each request and each command of the native protocol.
 
-use protocol::command::{BatchBuilder, Command, Leases, Operation, BATCH_OPERATIONS_MAX};
+use protocol::command::{BATCH_OPERATIONS_MAX, BatchBuilder, Command, Leases, Operation};
 use protocol::history::HistoryAction;
 use protocol::members::{MemberAction, MemberChange};
 use protocol::password::Password;
-use protocol::program::{Instruction, Op, ProgramBuilder, Property, When, INSTRUCTIONS_MAX, UNIX_TIME};
+use protocol::program::{INSTRUCTIONS_MAX, Instruction, Op, ProgramBuilder, Property, UNIX_TIME, When};
 use protocol::request::{LogLevel, ReadMode, Request, RequestHeader, Scan, ViewId};
 use protocol::roles::AuthChange;
 use protocol::timeline::Span;
-use protocol::transaction::{Action, Condition, RangeRead, Step, TransactionBuilder, Ttl, STEPS_MAX};
+use protocol::transaction::{Action, Condition, RangeRead, STEPS_MAX, Step, TransactionBuilder, Ttl};
 use protocol::users::{UserAction, UserChange};
 use protocol::watch::{Start, Watch};
 use protocol::{Incarnation, Index, NodeId, RequestId, Sequence, SessionId};

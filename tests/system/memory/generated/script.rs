@@ -3,15 +3,15 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use front::etcd::Route;
-use protocol::format::Hello;
 use protocol::SessionId;
-use support::grpc::{self, Message, DATA, END_HEADERS, HEADERS, SETTINGS, WINDOW_UPDATE};
+use protocol::format::Hello;
+use support::grpc::{self, DATA, END_HEADERS, HEADERS, Message, SETTINGS, WINDOW_UPDATE};
 use testkit::Ports;
 
 use super::draw::Draw;
 use super::{etcd, native, redis};
-use crate::harness::raw::encoded_hello;
 use crate::harness::Cluster;
+use crate::harness::raw::encoded_hello;
 
 const FRAME_BYTES_MAX: usize = 16 * 1024;
 const ADMIN_PAGES: [&str; 3] = ["/", "/metrics", "/status"];

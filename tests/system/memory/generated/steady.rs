@@ -7,11 +7,11 @@ use std::io::Write as _;
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
+use protocol::SessionId;
 use protocol::command::{Command, Leases};
 use protocol::reply::{Reply, ReplyBody, ReplyHeader, Status};
 use protocol::request::Request;
 use protocol::watch::{Change, Events, Happened, Watch};
-use protocol::SessionId;
 use support::grpc::{self, Frame, Message};
 use support::resp::Resp;
 use testkit::Ports;

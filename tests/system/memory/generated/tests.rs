@@ -4,7 +4,7 @@ use std::io::{BufRead as _, BufReader, Write as _};
 
 use protocol::reply::{Reason, Reply, Status};
 use protocol::{Kind, SessionId};
-use support::grpc::{Frame, DATA};
+use support::grpc::{DATA, Frame};
 use support::resp;
 
 use super::draw::{Draw, Known};
@@ -86,11 +86,7 @@ fn send(cluster: &Cluster, command: &Command, known: &Known, seed: u64) -> Resul
             (is_malformed, String::from_utf8_lossy(answer).into_owned())
         }
     };
-    if is_malformed {
-        Err(answer)
-    } else {
-        Ok(())
-    }
+    if is_malformed { Err(answer) } else { Ok(()) }
 }
 
 /// Whether a call may wait for another client before it answers.

@@ -14,7 +14,7 @@ use std::time::Duration;
 use clap::builder::{PathBufValueParser, TypedValueParser};
 use clap::{Args, Subcommand, ValueEnum};
 use client::Number;
-use notation::{duration, existing_or_intended, items, unquoted, variable_or_flag, Point};
+use notation::{Point, duration, existing_or_intended, items, unquoted, variable_or_flag};
 use protocol::{Sequence, SessionId};
 
 use crate::backup::BackupArgs;
@@ -25,17 +25,15 @@ use crate::coordination::lease::LeaseId;
 use crate::diagnosis::clients::ClientsArgs;
 use crate::diagnosis::top::TopArgs;
 use crate::diagnosis::usage::UsageArgs;
-use crate::history::{point, HistoryArgs};
+use crate::history::{HistoryArgs, point};
 use crate::security::certificate::CertificateArgs;
 use crate::security::role::RoleVerb;
 use crate::security::user::UserVerb;
 use crate::undo::UndoArgs;
 
 /// Help texts for the notations of keys and values.
-const KEY: &str =
-    "Text, - (standard input), @FILE, hex:.., b64:.., or text:.. to escape those; 1 byte to 4 KiB, or key-bytes-max if lower";
-const VALUE: &str =
-    "Text, - (standard input), @FILE, hex:.., b64:.., or text:.. to escape those; at most 1 MiB, or value-bytes-max if lower";
+const KEY: &str = "Text, - (standard input), @FILE, hex:.., b64:.., or text:.. to escape those; 1 byte to 4 KiB, or key-bytes-max if lower";
+const VALUE: &str = "Text, - (standard input), @FILE, hex:.., b64:.., or text:.. to escape those; at most 1 MiB, or value-bytes-max if lower";
 
 /// The help heading of the flags common to all client commands.
 const CLIENT_OPTIONS: &str = "Client options";

@@ -2,7 +2,7 @@
 
 use clap::{Arg, Args as _, Command};
 
-use crate::args::{examples, groups, Globals};
+use crate::args::{Globals, examples, groups};
 
 /// The common options that apply to each command. A command is identified by its words after `raftkv`. All options apply to a command that
 /// is not listed.

@@ -10,8 +10,8 @@ use base::exit_code;
 use client::Client;
 use diagnostics::{Freeze, FreezeStep, FromJson, FrozenLeader, Missing, Query, Statuses};
 use health::named;
-use protocol::reply::{Effect, NodeStatus};
 use protocol::Index;
+use protocol::reply::{Effect, NodeStatus};
 use serde_json::json;
 
 use crate::args::Globals;

@@ -6,14 +6,14 @@ use std::time::{Duration, Instant};
 use base::exit_code;
 use client::{Address, Client};
 use health::{Finding, Kind, Pair, Voters};
+use protocol::NodeId;
 use protocol::format::Member;
 use protocol::members::{MemberAction, MemberChange, MemberState, Members, Vote, WaitingNode};
 use protocol::reply::{Effect, Reason, Role};
 use protocol::suitability::DEFAULT_PRIORITY;
-use protocol::NodeId;
-use serde_json::{json, Value};
-use terminal::table;
+use serde_json::{Value, json};
 use terminal::ProgressLine;
+use terminal::table;
 
 use crate::args::{Globals, MemberChangeArgs, MemberVerb, Output};
 use crate::cluster::status::{self, Row};

@@ -10,13 +10,13 @@ use std::time::{Duration, Instant};
 use base::exit_code;
 use client::Client;
 use diagnostics::FreezeStep;
-use protocol::reply::{Effect, MemberStatus, NodeStatus};
 use protocol::Index;
-use serde_json::{json, Value};
+use protocol::reply::{Effect, MemberStatus, NodeStatus};
+use serde_json::{Value, json};
 
 use super::freeze::{Freezer, FrozenMembers, KnownFreeze};
 use crate::args::{Globals, Output};
-use crate::backup::snapshot::{save_quietly, SnapshotCheck};
+use crate::backup::snapshot::{SnapshotCheck, save_quietly};
 use crate::output;
 use crate::output::report::Report;
 use crate::process::signals;
@@ -238,7 +238,7 @@ fn list(statuses: &[NodeStatus]) -> String {
 pub(super) fn check_one_cluster(client: &mut Client) -> Result<(), Report> {
     let reports = client.status_all();
     let mut formed =
-        reports.iter().filter_map(|it| Some((&it.address, it.status.as_ref().ok()?.cluster))).filter(|it| it.1 .0 != 0);
+        reports.iter().filter_map(|it| Some((&it.address, it.status.as_ref().ok()?.cluster))).filter(|it| it.1.0 != 0);
     let Some((first, cluster)) = formed.next() else { return Ok(()) };
     let Some((other, _)) = formed.find(|(_, own)| *own != cluster) else { return Ok(()) };
     let what = format!("{first} and {other} belong to different clusters, so nothing was changed");

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use base::exit_code;
 use client::Client;
 use protocol::reply::NodeStatus;
-use serde_json::{json, Value};
+use serde_json::{Value, json};
 use terminal::table;
 
 use crate::args::{Globals, Output};

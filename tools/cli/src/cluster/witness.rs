@@ -331,7 +331,9 @@ fn accepted(report: WitnessReport) -> Result<WitnessReport, Report> {
         (WitnessRefusal::LevelHeld, _) => (
             "LEVEL_HELD",
             exit_code::CONFLICT,
-            format!("a witness raises the feature level to {WITNESS_LEVEL} for good, but node {node} has `cluster-level = \"hold\"`"),
+            format!(
+                "a witness raises the feature level to {WITNESS_LEVEL} for good, but node {node} has `cluster-level = \"hold\"`"
+            ),
             "set `cluster-level = \"auto\"` and reload",
         ),
         (WitnessRefusal::TooLarge, _) => (
@@ -349,7 +351,10 @@ fn accepted(report: WitnessReport) -> Result<WitnessReport, Report> {
         (WitnessRefusal::NotOfPair, _) => (
             "NOT_OF_PAIR",
             exit_code::CONFLICT,
-            format!("node {node} cannot go on alone, because the cluster may have writes that it lacks. The voters are {}", named(&report.voters)),
+            format!(
+                "node {node} cannot go on alone, because the cluster may have writes that it lacks. The voters are {}",
+                named(&report.voters)
+            ),
             "start the voters; if they are lost for good, see `raftkv recover --help`",
         ),
         (WitnessRefusal::Frozen, _) => (

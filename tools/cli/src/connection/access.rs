@@ -213,8 +213,7 @@ impl AccessArgs {
         let variable = std::env::var_os("RAFTKV_PASSWORD");
         let Some(user) = &self.user else {
             if self.password_file.is_some() || variable.is_some() {
-                let hint =
-                    "name the user with --user or RAFTKV_USER; to set a password with `raftkv user`, use --new-password-file";
+                let hint = "name the user with --user or RAFTKV_USER; to set a password with `raftkv user`, use --new-password-file";
                 return Err(Report::usage(format!("{} and RAFTKV_PASSWORD need --user", self.name("password-file")))
                     .with_hint(hint));
             }
@@ -273,15 +272,27 @@ pub(crate) fn name(denial: Denial) -> &'static str {
 /// Returns the remedy for a denial, in terms of command-line flags.
 pub(crate) fn hint(denial: Denial) -> &'static str {
     match denial {
-        Denial::TlsRequired => "give the cluster's CA certificate with --tls-ca or RAFTKV_TLS_CA; for `raftkv dev --tls` it is raftkv-dev/tls/ca.crt",
-        Denial::TlsUnavailable => "omit --tls-ca and RAFTKV_TLS_CA, or enable `tls` on the node; if TLS is enabled, its server log shows why it closes connections",
+        Denial::TlsRequired => {
+            "give the cluster's CA certificate with --tls-ca or RAFTKV_TLS_CA; for `raftkv dev --tls` it is raftkv-dev/tls/ca.crt"
+        }
+        Denial::TlsUnavailable => {
+            "omit --tls-ca and RAFTKV_TLS_CA, or enable `tls` on the node; if TLS is enabled, its server log shows why it closes connections"
+        }
         Denial::NodeAuthority => "--tls-ca must contain the CA that issued the node's certificate",
         Denial::NodeName => "use one of the certificate's names in --endpoints, or as --tls-server-name",
-        Denial::ClientCertificate => "--tls-cert must name a certificate issued by the cluster's CA; `raftkv certificate new NAME` issues one",
-        Denial::UnencryptedPassword => "use --tls-ca, or --allow-unencrypted-password if the network itself is encrypted",
+        Denial::ClientCertificate => {
+            "--tls-cert must name a certificate issued by the cluster's CA; `raftkv certificate new NAME` issues one"
+        }
+        Denial::UnencryptedPassword => {
+            "use --tls-ca, or --allow-unencrypted-password if the network itself is encrypted"
+        }
         Denial::Login => "check --user and the password; an administrator sets a new one with `raftkv user password`",
-        Denial::Permission => "`raftkv user whoami` shows your permissions; --user or --tls-cert selects the user; `raftkv user grant` adds permissions",
-        Denial::BeyondSocket => "use --endpoints unix:DATA-DIRECTORY on that node's machine, or give an administrator's credentials",
+        Denial::Permission => {
+            "`raftkv user whoami` shows your permissions; --user or --tls-cert selects the user; `raftkv user grant` adds permissions"
+        }
+        Denial::BeyondSocket => {
+            "use --endpoints unix:DATA-DIRECTORY on that node's machine, or give an administrator's credentials"
+        }
         other => other.remedy(),
     }
 }

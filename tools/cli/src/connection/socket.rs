@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use client::{Cause, Denial, Settings};
 
 use crate::args::{Globals, Output};
-use crate::{client_with, note, settings_of, UNREACHABLE_TIMEOUT};
+use crate::{UNREACHABLE_TIMEOUT, client_with, note, settings_of};
 
 /// Returns the endpoint of a socket that answers in one of the `data` directories, if the node's client `address` is
 /// unknown, or asks for credentials. Faults of the node, such as a bad certificate, must stay visible to health checks.

@@ -14,7 +14,7 @@ use base::exit_code;
 use client::Client;
 use protocol::reply::{Effect, Role};
 use rustix::process::Signal;
-use serde_json::{json, Value};
+use serde_json::{Value, json};
 use terminal::table;
 
 use crate::args::{DevArgs, DevVerb, Globals, Output};
@@ -469,11 +469,7 @@ fn nodes(count: usize) -> String {
 }
 
 fn dir_flag(dir: &Path) -> String {
-    if dir == Path::new("raftkv-dev") {
-        String::new()
-    } else {
-        format!(" --dir {}", dir.display())
-    }
+    if dir == Path::new("raftkv-dev") { String::new() } else { format!(" --dir {}", dir.display()) }
 }
 
 /// The address of a follower's dashboard, which stays up when the reader kills the leader.

@@ -8,7 +8,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use rustix::io::Errno;
-use rustix::process::{getpid, getppid, kill_process, set_parent_process_death_signal, setsid, Pid, Signal};
+use rustix::process::{Pid, Signal, getpid, getppid, kill_process, set_parent_process_death_signal, setsid};
 
 use super::ports::Port;
 use super::state::State;

@@ -4,10 +4,10 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{flock, FlockOperation};
-use serde_json::{json, Value};
+use rustix::fs::{FlockOperation, flock};
+use serde_json::{Value, json};
 
-use super::ports::{Port, BLOCK};
+use super::ports::{BLOCK, Port};
 use super::process::Process;
 
 /// A cluster's size and ports, and the processes that were started.

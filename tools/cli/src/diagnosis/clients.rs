@@ -10,7 +10,7 @@ use diagnostics::{ClientGroup, Clients, Limit, Order, Ordered, Query};
 use notation::{Limits, Notation as _, ParseError, Size};
 use terminal::table;
 
-use crate::args::{examples, Globals};
+use crate::args::{Globals, examples};
 use crate::cluster::status;
 use crate::diagnosis::reports::{self, Source};
 use crate::output;

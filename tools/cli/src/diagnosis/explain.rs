@@ -8,7 +8,7 @@ use client::{Client, Explained};
 use protocol::command::Command;
 use protocol::receipt::{MemberTimes, Receipt, Stage};
 use protocol::request::Request;
-use serde_json::{json, Map, Value};
+use serde_json::{Map, Value, json};
 use terminal::table;
 
 use crate::args::{ExplainVerb, Globals, Output};

@@ -4,8 +4,8 @@ use std::process::ExitCode;
 
 use client::Client;
 use diagnostics::{Group, Query, Usage};
-use terminal::table;
 use terminal::ProgressLine;
+use terminal::table;
 
 use crate::args::Globals;
 use crate::diagnosis::reports::{self, Source};
@@ -62,11 +62,7 @@ fn view(usage: &Usage) -> String {
         ]
     };
     let name = |group: &Group| {
-        if group.prefix == usage.prefix {
-            "(keys without a separator)".to_owned()
-        } else {
-            text::show(&group.prefix.0)
-        }
+        if group.prefix == usage.prefix { "(keys without a separator)".to_owned() } else { text::show(&group.prefix.0) }
     };
     let mut groups: Vec<_> = usage.groups.iter().map(|group| row(name(group), group.keys, group.bytes)).collect();
     if usage.other_groups > 0 {

@@ -9,11 +9,11 @@ use base::exit_code;
 use clap::Args;
 use client::{Expiry, Index, PastKey, Span};
 use notation::{Object, Point, Secrets};
-use serde_json::{json, Value};
+use serde_json::{Value, json};
 use similar::TextDiff;
 use terminal::ProgressLine;
 
-use super::readable::{self, printable_lines, SecretWarning};
+use super::readable::{self, SecretWarning, printable_lines};
 use crate::args::{Globals, Output};
 use crate::backup::BackupArgs;
 use crate::history::source::Source;

@@ -6,9 +6,9 @@ use base::exit_code;
 use clap::Args;
 use client::{Index, RevisionAt, RevisionSummary, Span};
 use notation::Point;
-use serde_json::{json, Value};
-use terminal::table;
+use serde_json::{Value, json};
 use terminal::ProgressLine;
+use terminal::table;
 
 use super::listing::Listing;
 use crate::args::{Globals, Output};

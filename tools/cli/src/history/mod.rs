@@ -14,9 +14,9 @@ use clap::{Args, Subcommand};
 use client::{Client, Error, HistoryAction, HistoryStatus, Index, Reason, RevisionAt};
 use notation::{Point, Secrets};
 use protocol::history::EVERYTHING;
-use serde_json::{json, Value};
+use serde_json::{Value, json};
 
-use crate::args::{examples, Globals};
+use crate::args::{Globals, examples};
 use crate::backup::BackupArgs;
 use crate::cluster::status;
 use crate::history::source::Source;
@@ -159,11 +159,7 @@ fn run_verb(client: &mut Client, globals: &Globals, verb: &HistoryVerb) -> Resul
 }
 
 fn secrets(are_shown: bool) -> Secrets {
-    if are_shown {
-        Secrets::Shown
-    } else {
-        Secrets::Hidden
-    }
+    if are_shown { Secrets::Shown } else { Secrets::Hidden }
 }
 
 fn oldest(text: &str) -> Result<Point, String> {

@@ -1,6 +1,6 @@
 //! Values as `history show` and `history diff` print them for people (C-159).
 
-use notation::{encryption_key, Object, Secrets};
+use notation::{Object, Secrets, encryption_key};
 
 use crate::args::{Globals, Output};
 use crate::{output, text};

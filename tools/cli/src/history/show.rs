@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use base::exit_code;
 use client::{Stamp, Version};
 use notation::Secrets;
-use serde_json::{json, Value};
+use serde_json::{Value, json};
 
 use super::listing::Listing;
 use super::readable::{self, SecretWarning};

@@ -106,16 +106,18 @@ pub(crate) fn paged<'a, T: 'a>(
 ) -> Items<'a, T> {
     let mut next = Some(start);
     let mut page = Vec::new().into_iter();
-    Box::new(std::iter::from_fn(move || loop {
-        if let Some(item) = page.next() {
-            return Some(Ok(item));
-        }
-        match read(next.take()?) {
-            Ok((items, resume)) => {
-                page = items.into_iter();
-                next = Some(resume).filter(|resume| *resume > Index(0));
+    Box::new(std::iter::from_fn(move || {
+        loop {
+            if let Some(item) = page.next() {
+                return Some(Ok(item));
             }
-            Err(report) => return Some(Err(report)),
+            match read(next.take()?) {
+                Ok((items, resume)) => {
+                    page = items.into_iter();
+                    next = Some(resume).filter(|resume| *resume > Index(0));
+                }
+                Err(report) => return Some(Err(report)),
+            }
         }
     }))
 }

@@ -5,10 +5,10 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use client::{Client, More};
-use protocol::command::Command;
-use protocol::command::{BatchBuilder, Operation, BATCH_OPERATIONS_MAX};
-use protocol::reply::{Reason, Status};
 use protocol::Index;
+use protocol::command::Command;
+use protocol::command::{BATCH_OPERATIONS_MAX, BatchBuilder, Operation};
+use protocol::reply::{Reason, Status};
 use serde_json::json;
 
 use crate::args::Globals;

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use base::exit_code;
 use client::{Client, Number};
 use protocol::reply::{Answer, Detail, Effect, Fate};
-use serde_json::{json, Value};
+use serde_json::{Value, json};
 
 use crate::args::{Globals, Output};
 use crate::output;
@@ -75,8 +75,8 @@ fn object(name: &str, fate: &Fate) -> Value {
 
 #[cfg(test)]
 mod tests {
-    use protocol::reply::{Reason, Status};
     use protocol::Index;
+    use protocol::reply::{Reason, Status};
 
     use super::*;
 

@@ -7,9 +7,9 @@ use client::{
     Action, Client, Condition, Decision, Error, Expiry, KeyExpiry, More, Operation, Reason, Status, Step, StepResult,
     TransactionBuilder, Ttl, Written,
 };
-use protocol::reply::{Effect, RefusedOperation};
 use protocol::Index;
-use serde_json::{json, Value};
+use protocol::reply::{Effect, RefusedOperation};
+use serde_json::{Value, json};
 
 use crate::args::{ExpiryArgs, Globals, Output, TtlArg};
 use crate::cluster::status;

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use client::{Entry, Event, Removal, Start, Watch, WatchOptions};
 use notation::Point;
 use protocol::reply::Effect;
-use serde_json::{json, Value};
+use serde_json::{Value, json};
 
 use crate::args::{Globals, Output, WatchArgs};
 use crate::history::point;

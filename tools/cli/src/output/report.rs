@@ -4,8 +4,8 @@ use std::process::ExitCode;
 
 use base::exit_code;
 use client::{Cause, Denial, Error, More, NodeReport};
-use protocol::reply::{Effect, Reason, RefusedOperation, Status};
 use protocol::Index;
+use protocol::reply::{Effect, Reason, RefusedOperation, Status};
 use serde_json::json;
 
 use crate::args::{Globals, Output};
@@ -272,18 +272,20 @@ fn hint(error: &Error) -> String {
         (_, Reason::OwnerEnded) => "`raftkv lease open` opens a new lease",
         (_, Reason::OwnsTooMany) => "a lease can have at most 1,024 keys: open another lease",
         (_, Reason::CannotLead) => "`raftkv status` shows each node's state and the current leader",
-        (_, Reason::UnknownKind | Reason::Unsupported) => "that node's version does not support the request: upgrade it, or name a newer node in --endpoints",
+        (_, Reason::UnknownKind | Reason::Unsupported) => {
+            "that node's version does not support the request: upgrade it, or name a newer node in --endpoints"
+        }
         (_, Reason::Overload) => "try again later, or with fewer concurrent requests",
         (_, Reason::RemovalTooLarge) => "change the keys in parts: with longer prefixes, shorter ranges or fewer steps",
         (_, Reason::Frozen) => "finish the move, or end the freeze with `raftkv move cancel`",
-        (_, Reason::NoSpace) => "`raftkv status` shows which limit is reached: raise it, free disk space, or remove keys",
+        (_, Reason::NoSpace) => {
+            "`raftkv status` shows which limit is reached: raise it, free disk space, or remove keys"
+        }
         (_, Reason::KeyTooLarge) => "a key has at most 4 KiB, or the server's key-bytes-max if lower",
         (_, Reason::FrameTooLarge) => {
             "a key has at most 4 KiB and a value 1 MiB, or the server's key-bytes-max and value-bytes-max if lower"
         }
-        (_, Reason::ValueTooLarge) => {
-            "a value has at most 1 MiB, or the server's value-bytes-max if lower: split it"
-        }
+        (_, Reason::ValueTooLarge) => "a value has at most 1 MiB, or the server's value-bytes-max if lower: split it",
         (_, Reason::ResultsTooLarge) => "ask for fewer or smaller values at once; `raftkv get` reads any single value",
         (Status::TooLarge, _) => "split the request into smaller ones",
         (_, Reason::EmptyKey) => "a key must have at least one byte",

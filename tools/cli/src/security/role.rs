@@ -4,10 +4,10 @@ use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 use client::{Client, Error, KeyRange, Permission, Reason, Rights, Status, UserRole};
-use serde_json::{json, Value};
+use serde_json::{Value, json};
 use terminal::table;
 
-use crate::args::{examples, Globals};
+use crate::args::{Globals, examples};
 use crate::output::report::Report;
 use crate::output::{self};
 use crate::security::user::view::{self, Listing};

@@ -1,8 +1,8 @@
 //! Bytes in JSON: a string where they are UTF-8, else `{"b64": ".."}`.
 
-use base64::engine::general_purpose::STANDARD;
 use base64::Engine as _;
-use serde_json::{json, Value};
+use base64::engine::general_purpose::STANDARD;
+use serde_json::{Value, json};
 
 use crate::text::{self, digits};
 

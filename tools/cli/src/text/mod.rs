@@ -10,7 +10,7 @@ use std::io::{self, ErrorKind};
 
 use base::exit_code;
 use notation::{decode, intended_path, is_unprintable, read_at_most, refuse_url};
-use textwrap::core::{display_width, Word};
+use textwrap::core::{Word, display_width};
 use textwrap::wrap_algorithms::wrap_first_fit;
 
 use crate::output::report::Report;

@@ -343,21 +343,23 @@ impl Tally {
 /// Reads ahead on a separate thread, because a read from a pipe can block for hours.
 fn chunks_of(mut input: impl Read + Send + 'static) -> Receiver<io::Result<Vec<u8>>> {
     let (sender, chunks) = std::sync::mpsc::sync_channel(CHUNKS);
-    std::thread::spawn(move || loop {
-        let mut chunk = vec![0; CHUNK_BYTES];
-        let read = match input.read(&mut chunk) {
-            Ok(0) => return,
-            Err(error) if error.kind() == ErrorKind::Interrupted => continue,
-            read => read,
-        };
-        let has_failed = read.is_err();
-        let chunk = read.map(|length| {
-            chunk.truncate(length);
-            chunk
-        });
-        // A send error means that the import has finished.
-        if sender.send(chunk).is_err() || has_failed {
-            return;
+    std::thread::spawn(move || {
+        loop {
+            let mut chunk = vec![0; CHUNK_BYTES];
+            let read = match input.read(&mut chunk) {
+                Ok(0) => return,
+                Err(error) if error.kind() == ErrorKind::Interrupted => continue,
+                read => read,
+            };
+            let has_failed = read.is_err();
+            let chunk = read.map(|length| {
+                chunk.truncate(length);
+                chunk
+            });
+            // A send error means that the import has finished.
+            if sender.send(chunk).is_err() || has_failed {
+                return;
+            }
         }
     });
     chunks

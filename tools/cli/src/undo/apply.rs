@@ -15,7 +15,7 @@ use super::plan::{Lifetime, SavedPlan, Write};
 use super::recheck::{self, Containers, Recheck};
 use super::rules::Skip;
 use super::view::HIDDEN;
-use super::{failed, order, Undo};
+use super::{Undo, failed, order};
 use crate::output::report::Report;
 use crate::{long_values, text};
 

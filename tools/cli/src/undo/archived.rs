@@ -8,7 +8,7 @@ use std::time::Instant;
 use backup_reader::{BackupReader, KeyDifference, KeyVersions};
 use client::{Entry, Error, HistoryStatus, Index, PastKey, RevisionAt, RevisionSummary, Span, Version};
 
-use super::cluster::{local_error, Change, ChangePage, State, Stored, VersionPage};
+use super::cluster::{Change, ChangePage, State, Stored, VersionPage, local_error};
 use crate::history::source::{self, Source};
 use crate::output::report::Report;
 

@@ -7,13 +7,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use base::exit_code;
 use client::{Index, Reason};
-use notation::{encryption_key, Object};
+use notation::{Object, encryption_key};
 use protocol::keys::prefix_end;
 
 use super::backup::BackupKeys;
 use super::cluster::Cluster;
 use super::target::Run;
-use super::{failed, Selection};
+use super::{Selection, failed};
 use crate::output::report::Report;
 use crate::text;
 
@@ -30,28 +30,35 @@ const TERMINATING: [&[u8]; 2] = [b"\x0a\x0bTerminating", b"\"phase\":\"Terminati
 
 pub(super) const UNDER_WAY: &str =
     "a namespace or an object is still being deleted; objects that go missing after this undo need --to";
-pub(super) const BEGUN: &str =
-    "the namespace was already being deleted at that point, so the objects that it had lost by then will be missing; \
+pub(super) const BEGUN: &str = "the namespace was already being deleted at that point, so the objects that it had lost by then will be missing; \
     name an earlier point, or give --namespace alone";
-pub(super) const UNMARKED: &str =
-    "the namespace was removed without being marked, so only that one revision is reverted; objects that other \
+pub(super) const UNMARKED: &str = "the namespace was removed without being marked, so only that one revision is reverted; objects that other \
     revisions have removed need --to";
-pub(super) const UPDATED: &str =
-    "some objects return with updates that they got during the deletion, also from controllers; --to takes an earlier state";
-const REVERTED_SERVICE: &str =
-    "if a Service has given up a node port or a load balancer, that port may be taken, and that load balancer stays deleted";
+pub(super) const UPDATED: &str = "some objects return with updates that they got during the deletion, also from controllers; --to takes an earlier state";
+const REVERTED_SERVICE: &str = "if a Service has given up a node port or a load balancer, that port may be taken, and that load balancer stays deleted";
 const NEEDS_OWNER: &str = "an object that has an owner is deleted again, unless that owner exists or returns too";
-const RELEASED_VOLUME: &str =
-    "a claim that is removed, or replaced by an older one, releases its volume, whose data is then lost unless its reclaim policy is Retain";
+const RELEASED_VOLUME: &str = "a claim that is removed, or replaced by an older one, releases its volume, whose data is then lost unless its reclaim policy is Retain";
 const NO_FINALIZERS: &str =
     "an object is removed without running its finalizers, so its contents, volume or load balancer may stay behind";
 /// The things outside its record that an object of an API group and a kind depends on.
 const CAVEATS: [(&str, &str, &str); 5] = [
-    ("", "Service", "a Service's node port and cluster IP were released, and another Service may have them now; its load balancer stays deleted"),
-    ("", "PersistentVolumeClaim", "a claim returns without its volume, whose data is lost unless its reclaim policy was Retain"),
+    (
+        "",
+        "Service",
+        "a Service's node port and cluster IP were released, and another Service may have them now; its load balancer stays deleted",
+    ),
+    (
+        "",
+        "PersistentVolumeClaim",
+        "a claim returns without its volume, whose data is lost unless its reclaim policy was Retain",
+    ),
     ("", "PersistentVolume", "a volume returns as a record; storage that was deleted stays deleted"),
     ("", "Pod", "a Pod's containers start anew, without their local data"),
-    ("apiextensions.k8s.io", "CustomResourceDefinition", "the custom resources of a definition were removed by earlier revisions, and return only if you undo those too"),
+    (
+        "apiextensions.k8s.io",
+        "CustomResourceDefinition",
+        "the custom resources of a definition were removed by earlier revisions, and return only if you undo those too",
+    ),
 ];
 
 /// The last deletion of a namespace.

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use client::{Index, Reason};
 
 use super::cluster::Cluster;
-use super::{failed, Selection};
+use super::{Selection, failed};
 use crate::output::report::Report;
 
 pub(super) struct LaterChanges {

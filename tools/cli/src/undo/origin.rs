@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::cluster::Cluster;
 use super::plan::SavedPlan;
 use super::target::Target;
-use super::{failed, Selection, UndoArgs};
+use super::{Selection, UndoArgs, failed};
 use crate::output::report::Report;
 use crate::text;
 

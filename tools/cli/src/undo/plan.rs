@@ -24,7 +24,7 @@ use std::path::{Path, PathBuf};
 use base::exit_code;
 use client::{Expiry, Index, KeyExpiry, SessionId};
 use protocol::Entry;
-use rustix::fs::{flock, FlockOperation};
+use rustix::fs::{FlockOperation, flock};
 use serde::{Deserialize, Serialize};
 
 use super::apply::Packing;
@@ -42,11 +42,9 @@ const RECORD_HEAD_BYTES: usize = 8;
 const RECORD_BYTES_MAX: usize = crate::long_values::BYTES_MAX + (512 << 10);
 const BUFFER_BYTES: usize = 1 << 20;
 /// The warnings for a plan of an earlier version, which has saved none. The second is for objects of Kubernetes.
-const OLD_RULES: &str =
-    "an earlier version made this plan, so it may overwrite later work, also with --namespace alone, and may give a \
+const OLD_RULES: &str = "an earlier version made this plan, so it may overwrite later work, also with --namespace alone, and may give a \
     lock two holders, also without --leased; --replan avoids that, if the history or the backup still has the values";
-const OLD_RULES_FOR_OBJECTS: &str =
-    "its objects may return marked for deletion, or encrypted with a retired key, which keeps API servers from \
+const OLD_RULES_FOR_OBJECTS: &str = "its objects may return marked for deletion, or encrypted with a retired key, which keeps API servers from \
     becoming ready; volumes, node ports and load balancers do not return";
 
 /// One conditional write.

@@ -8,13 +8,13 @@ use base::exit_code;
 use client::{Expiry, Index, Span};
 
 use super::backup::OpenBackup;
-use super::cluster::{local_error, Change, State, Stored, READS_MAX};
+use super::cluster::{Change, READS_MAX, State, Stored, local_error};
 use super::kubernetes::{BackupRoots, End};
 use super::plan::Spool;
 use super::recheck::PossibleContainers;
 use super::rules::{self, Rules, Skip, Wanted};
 use super::target::{Form, Run, Target};
-use super::{failed, kubernetes, Undo};
+use super::{Undo, failed, kubernetes};
 use crate::output::report::Report;
 use crate::{history, text};
 

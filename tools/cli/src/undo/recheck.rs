@@ -16,8 +16,7 @@ use crate::text;
 
 /// The time from the last write until the objects are read again.
 pub(super) const DELAY: Duration = Duration::from_secs(2);
-pub(super) const REMEDY: &str =
-    "Kubernetes deletes an object whose owner is missing, or is remembered as deleted until \
+pub(super) const REMEDY: &str = "Kubernetes deletes an object whose owner is missing, or is remembered as deleted until \
     kube-controller-manager restarts, and a deletion that was under way may go on; remove the cause, and then use --to";
 
 /// The objects to read again. Those outside the plan have no write.

@@ -8,7 +8,7 @@ use protocol::locks::LockKey;
 use super::cluster::{Cluster, Stored};
 use super::kubernetes::{self, BackupRoots, EncryptionKeys};
 use super::plan::{Lifetime, Write};
-use super::{failed, UndoArgs};
+use super::{UndoArgs, failed};
 use crate::output::report::Report;
 
 /// A key returns with the rest of its TTL, which moves its deadline by the duration of a few requests.

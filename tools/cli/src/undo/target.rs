@@ -8,7 +8,7 @@ use notation::{Dated, Point};
 
 use super::cluster::Cluster;
 use super::kubernetes::{self, Deletion};
-use super::{failed, Revisions, Selection, UndoArgs};
+use super::{Revisions, Selection, UndoArgs, failed};
 use crate::history::point::{self, Skew};
 use crate::output::report::Report;
 

@@ -4,9 +4,9 @@ use std::io::ErrorKind;
 
 use base::exit_code;
 use client::Index;
-use serde_json::{json, Value};
-use terminal::table;
+use serde_json::{Value, json};
 use terminal::ProgressLine;
+use terminal::table;
 
 use super::apply::Applied;
 use super::console::Console;

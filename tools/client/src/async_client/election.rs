@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use protocol::{locks, Index};
+use protocol::{Index, locks};
 
 use super::{AsyncClient, AsyncLock, Items};
 use crate::caller::{Caller, InOneCluster};
-use crate::coordination::{contenders, POLL_INTERVAL};
+use crate::coordination::{POLL_INTERVAL, contenders};
 use crate::error::Error;
 use crate::text::debug_with_text;
 use crate::watch::WatchOptions;

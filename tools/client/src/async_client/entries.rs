@@ -8,7 +8,7 @@ use protocol::transaction::StepResult;
 use protocol::{ClusterId, Index};
 
 use super::{AsyncClient, AsyncTransaction};
-use crate::client::{owned, Entry};
+use crate::client::{Entry, owned};
 use crate::error::Error;
 use crate::text::Text;
 

@@ -1,17 +1,17 @@
 //! Reads of the past, which need history.
 
+use protocol::Index;
 use protocol::command::Command;
 use protocol::history::{HistoryAction, HistoryStatus};
 use protocol::request::Request;
 use protocol::timeline::{RevisionAt, RevisionSummary, Span};
-use protocol::Index;
 
 use super::{AsyncClient, Items};
 use crate::caller::InOneCluster;
 use crate::client::Entry;
 use crate::error::Error;
-use crate::history::{get_at, history_status, version_page, Version};
-use crate::timeline::{difference_page, next_revisions, revision_at, Difference};
+use crate::history::{Version, get_at, history_status, version_page};
+use crate::timeline::{Difference, difference_page, next_revisions, revision_at};
 
 /// The [`Span`] of a stream's next page, with its own copy of the bounds.
 struct OwnedSpan {

@@ -16,7 +16,7 @@ use protocol::{ClusterId, Index};
 use super::{AsyncClient, AsyncLease};
 use crate::background::BoxFuture;
 use crate::caller;
-use crate::client::{sum, written, Entry, Written};
+use crate::client::{Entry, Written, sum, written};
 use crate::error::Error;
 use crate::transaction::{self, millis};
 

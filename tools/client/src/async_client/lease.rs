@@ -6,17 +6,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use log::Level;
+use protocol::SessionId;
 use protocol::command::Command;
 use protocol::reply::Effect;
 use protocol::request::Request;
-use protocol::SessionId;
 
-use super::leased_key::KeysInUse;
 use super::AsyncClient;
-use crate::background::{race, stopped, unless, Observed};
+use super::leased_key::KeysInUse;
+use crate::background::{Observed, race, stopped, unless};
 use crate::caller::Call;
 use crate::clock::uptime;
-use crate::coordination::safe_time::{is_gone, lost, SafeTime};
+use crate::coordination::safe_time::{SafeTime, is_gone, lost};
 use crate::coordination::{OUTAGE_PAUSE_MAX, POLL_INTERVAL};
 use crate::error::Error;
 use crate::transaction::{close_lease, keep_lease, millis, terms};

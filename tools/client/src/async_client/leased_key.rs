@@ -4,20 +4,20 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use log::Level;
+use protocol::Index;
 use protocol::command::Command;
 use protocol::request::Request;
 use protocol::transaction::TransactionBuilder;
-use protocol::Index;
 
 use super::lease::{AsyncLease, Core};
-use crate::background::{race, Observed, Pending};
+use crate::background::{Observed, Pending, race};
 use crate::caller::Call;
 use crate::clock::uptime;
-use crate::coordination::keys::{release, Created};
+use crate::coordination::keys::{Created, release};
 use crate::coordination::{OUTAGE_PAUSE_MAX, POLL_INTERVAL};
 use crate::error::Error;
 use crate::text::Text;
-use crate::transaction::{decision, Decision};
+use crate::transaction::{Decision, decision};
 
 /// The keys of one lease that are reserved. Two users of one key would remove it from under each other.
 #[derive(Default)]

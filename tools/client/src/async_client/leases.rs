@@ -5,12 +5,12 @@ use std::sync::{Arc, Mutex};
 
 use protocol::{ClusterId, SessionId};
 
-use super::lease::Core;
 use super::AsyncClient;
+use super::lease::Core;
 use crate::background::lock;
 use crate::clock::uptime;
-use crate::coordination::safe_time::{times_left, TimesLeft};
 use crate::coordination::POLL_INTERVAL;
+use crate::coordination::safe_time::{TimesLeft, times_left};
 
 /// The value is `None` while no future bridges the leases' pauses.
 #[derive(Default)]

@@ -1,19 +1,19 @@
 //! Locks, granted to one holder at a time in order of arrival.
 
 use std::fmt;
-use std::future::{pending, ready, Future};
+use std::future::{Future, pending, ready};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use protocol::{locks, ClusterId, Index};
+use protocol::{ClusterId, Index, locks};
 
 use super::leased_key::LeasedKey;
 use super::{AsyncClient, AsyncLease};
-use crate::background::{race, unless, Observed};
-use crate::coordination::contenders::{self, taken, Guard, Place};
-use crate::coordination::safe_time::lost;
+use crate::background::{Observed, race, unless};
 use crate::coordination::POLL_INTERVAL;
+use crate::coordination::contenders::{self, Guard, Place, taken};
+use crate::coordination::safe_time::lost;
 use crate::error::Error;
 use crate::text::Text;
 use crate::watch::WatchOptions;

@@ -13,7 +13,7 @@ use protocol::reply::{Effect, Status};
 use protocol::watch::Start;
 
 use super::{AsyncClient, Entries};
-use crate::background::{closed, stopped, unless, Observed, Reader, Subscription};
+use crate::background::{Observed, Reader, Subscription, closed, stopped, unless};
 use crate::error::{Cause, Error};
 use crate::limits::MIRROR_BYTES_MAX;
 use crate::pipeline::Settings;

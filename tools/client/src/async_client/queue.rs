@@ -5,18 +5,18 @@ use std::future::Future;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use protocol::transaction::{Transaction, TransactionBuilder};
 use protocol::Index;
+use protocol::transaction::{Transaction, TransactionBuilder};
 
 use super::leased_key::LeasedKey;
 use super::{AsyncClient, AsyncLease, AsyncTransaction};
 use crate::background::{lock, unless};
 use crate::clock::uptime;
+use crate::coordination::POLL_INTERVAL;
 use crate::coordination::claims::{self, QueueName};
 use crate::coordination::returned::Returned;
 use crate::coordination::safe_time::lost;
 use crate::coordination::spread::Spread;
-use crate::coordination::POLL_INTERVAL;
 use crate::driver::random;
 use crate::error::Error;
 use crate::text::Text;

@@ -5,15 +5,15 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use protocol::Index;
 use protocol::reply::Reason;
 use protocol::transaction::{Expiry, StepResult};
-use protocol::Index;
 
 use super::settling::Backoff;
 use super::{AsyncClient, AsyncLease};
-use crate::background::{race, Observed};
-use crate::coordination::keys::create;
+use crate::background::{Observed, race};
 use crate::coordination::OUTAGE_PAUSE_MAX;
+use crate::coordination::keys::create;
 use crate::error::{Cause, Error};
 use crate::scan::key_after;
 use crate::text::Text;

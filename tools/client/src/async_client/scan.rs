@@ -3,14 +3,14 @@
 use std::future::{Future, IntoFuture};
 use std::pin::Pin;
 
+use protocol::Index;
 use protocol::keys::prefix_end;
 use protocol::request::ReadMode;
-use protocol::Index;
 
 use super::settling::Backoff;
 use super::{AsyncClient, Items};
 use crate::error::{Cause, Error};
-use crate::scan::{scan_all, Pager, ScanItem, ScanOptions};
+use crate::scan::{Pager, ScanItem, ScanOptions, scan_all};
 
 /// A scan of keys in bytewise order, all at one revision. Await it to get all keys at once, or use [`Self::stream`] if
 /// they may not fit into memory.

@@ -78,7 +78,7 @@ impl AsyncClient {
         loop {
             match self.outcome(number).await {
                 Ok(Fate::Executed(answer)) => {
-                    return Ok(answer.effect == Effect::Applied && answer.detail != Detail::Held(false))
+                    return Ok(answer.effect == Effect::Applied && answer.detail != Detail::Held(false));
                 }
                 Ok(Fate::Never) => return Ok(false),
                 Err(failure) if failure.is_transient() => backoff.pause(self).await,

@@ -5,7 +5,7 @@ use std::pin::Pin;
 
 use protocol::command::{Command, Operation};
 use protocol::request::Request;
-use protocol::transaction::{CompareTarget, Comparison, Condition, Step, Transaction, TransactionBuilder, STEPS_MAX};
+use protocol::transaction::{CompareTarget, Comparison, Condition, STEPS_MAX, Step, Transaction, TransactionBuilder};
 use protocol::{ClusterId, Index};
 
 use super::modify::lock_lost;
@@ -13,7 +13,7 @@ use super::{AsyncClient, AsyncLock};
 use crate::caller::Call;
 use crate::coordination::keys::is_held;
 use crate::error::Error;
-use crate::transaction::{decision, Decision};
+use crate::transaction::{Decision, decision};
 
 /// A transaction that is executed when it is awaited. If all its conditions hold, its steps run at one revision. If not,
 /// the steps after [`Self::otherwise`] run. [`Decision::held`] says which.

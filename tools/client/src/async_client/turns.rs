@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use crate::background::{lock, unless, Background, Observed};
+use crate::background::{Background, Observed, lock, unless};
 use crate::clock::uptime;
 
 /// How long a round may be the first of a line before the others stop waiting for it.

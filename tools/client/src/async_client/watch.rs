@@ -6,13 +6,13 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use futures_core::Stream;
+use protocol::Index;
 use protocol::keys::prefix_end;
 use protocol::reply::{Effect, Status};
 use protocol::watch::Start;
-use protocol::Index;
 
 use super::AsyncClient;
-use crate::background::{race, Reader, Subscription};
+use crate::background::{Reader, Subscription, race};
 use crate::coordination::POLL_INTERVAL;
 use crate::error::{Cause, Error};
 use crate::scan::key_after;

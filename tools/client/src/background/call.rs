@@ -12,7 +12,7 @@ use protocol::request::{Request, ViewId};
 use protocol::{ClusterId, SessionId};
 
 use super::inbox::{Inbox, Message};
-use super::{closed, lock, stopped, Background, Class};
+use super::{Background, Class, closed, lock, stopped};
 use crate::caller::{Call, Read};
 use crate::driver::{Encoded, Origin};
 use crate::error::Error;

@@ -11,12 +11,12 @@ use protocol::request::Request;
 use slab::Slab;
 
 use super::call::{Responder, Submitted};
-use super::gate::{Load, LAPSE};
+use super::gate::{LAPSE, Load};
 use super::health::{ConnectionState, Health};
 use super::inbox::Message;
 use super::tasks::Tasks;
 use super::watches::Watches;
-use super::{cancelled, lock, stopped, Background, Class, Observed};
+use super::{Background, Class, Observed, cancelled, lock, stopped};
 use crate::access::Access;
 use crate::caller::Call;
 use crate::clock::uptime;
@@ -24,7 +24,7 @@ use crate::driver::{Driver, Origin};
 use crate::error::Error;
 use crate::limits::{READ_BYTES_PER_TURN_MAX, UNSENT_BYTES_MAX};
 use crate::machine::{EndpointId, Token};
-use crate::names::{Names, NAMES};
+use crate::names::{NAMES, Names};
 use crate::pipeline::{Completion, Settings};
 use crate::watch::MEMBERS_INTERVAL;
 

@@ -5,12 +5,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 
-use protocol::reply::Effect;
 use protocol::ClusterId;
+use protocol::reply::Effect;
 
 use super::inbox::{Inbox, Message};
 use super::watches::{Command, WatchId};
-use super::{lock, stopped, Background};
+use super::{Background, lock, stopped};
 use crate::error::Error;
 use crate::limits::{UNREAD_BYTES_MAX, WATCH_BOUNDS_BYTES_MAX};
 use crate::watch::{Cursor, Event, WatchOptions};

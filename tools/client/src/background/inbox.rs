@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use super::call::Submitted;
 use super::tasks::TaskId;
 use super::watches::Command;
-use super::{lock, BoxFuture, Observed};
+use super::{BoxFuture, Observed, lock};
 
 pub(super) enum Message {
     Call(Submitted),

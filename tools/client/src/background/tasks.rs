@@ -5,8 +5,8 @@ use std::task::{Context, Wake, Waker};
 
 use slab::Slab;
 
-use super::inbox::{Inbox, Message};
 use super::BoxFuture;
+use super::inbox::{Inbox, Message};
 
 /// A task's place in the table. A late wake-up may reach the next task in that place, which does no harm.
 #[derive(Clone, Copy)]

@@ -26,7 +26,7 @@ use crate::error::Error;
 use crate::limits::{FRAME_BYTES_MAX, READ_BYTES_PER_TURN_MAX};
 use crate::link::{Arrived, Link};
 use crate::reachability;
-use crate::watch::{reconnect_pause, Cursor, Event, SILENCE};
+use crate::watch::{Cursor, Event, SILENCE, reconnect_pause};
 use connection::{Connection, Sharing};
 use dialer::{Dialer, Dialled};
 

@@ -14,10 +14,10 @@ use protocol::transaction::{Condition, Step, Transaction, TransactionBuilder};
 use protocol::{Index, SessionId};
 
 use super::keys;
-use crate::caller::{get, Call, Caller};
+use crate::caller::{Call, Caller, get};
 use crate::driver::random;
 use crate::error::Error;
-use crate::scan::{scan_all, Pager, ScanOptions};
+use crate::scan::{Pager, ScanOptions, scan_all};
 use crate::text::Text;
 use crate::transaction::{apply, only_if};
 use crate::watch::WatchOptions;

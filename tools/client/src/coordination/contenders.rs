@@ -19,7 +19,7 @@ use protocol::{Index, SessionId};
 use super::keys;
 use crate::caller::{Call, Caller};
 use crate::error::Error;
-use crate::scan::{key_after, scan_all, ScanItem, ScanOptions};
+use crate::scan::{ScanItem, ScanOptions, key_after, scan_all};
 use crate::transaction::{apply, decision, only_if};
 use crate::watch::{Event, WatchOptions};
 

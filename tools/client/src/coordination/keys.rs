@@ -5,7 +5,7 @@ use protocol::reply::{Effect, Fate};
 use protocol::transaction::{CompareTarget, Comparison, Condition, Step, Ttl};
 use protocol::{Index, SessionId};
 
-use crate::caller::{outcome, Caller};
+use crate::caller::{Caller, outcome};
 use crate::error::{Error, More};
 use crate::machine::Number;
 use crate::transaction::{apply, only_if};

@@ -78,10 +78,6 @@ impl Driver {
 
     /// Returns the cluster id that an endpoint must report, or 0 for any.
     pub(super) fn cluster_at(&self, endpoint: EndpointId) -> ClusterId {
-        if self.stays_in_cluster || self.machine.is_named_only(endpoint) {
-            self.cluster
-        } else {
-            ClusterId(0)
-        }
+        if self.stays_in_cluster || self.machine.is_named_only(endpoint) { self.cluster } else { ClusterId(0) }
     }
 }

@@ -2,9 +2,9 @@
 
 use std::collections::VecDeque;
 
+use super::Machine;
 use super::contract::{Time, Token};
 use super::operation::{Operation, Origin};
-use super::Machine;
 
 impl Machine {
     /// Sends no further attempt of the operations for which `is_cancelled` is true. Those without an attempt in flight

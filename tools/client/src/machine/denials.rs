@@ -1,8 +1,8 @@
 //! Handling of nodes that deny access. Such a node is skipped as if it were down, and an operation fails once no other node can serve it.
 
+use super::Machine;
 use super::contract::{ConnectionId, EndpointId, Span, Time};
 use super::operation::Operation;
-use super::Machine;
 use crate::error::Cause;
 
 impl Machine {

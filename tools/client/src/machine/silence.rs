@@ -13,12 +13,12 @@
 //! deadline at the latest, so the late reply of a healthy node comes before the first step, however short the deadline
 //! was.
 
-use protocol::reply::Reason;
 use protocol::RequestId;
+use protocol::reply::Reason;
 
-use super::contract::{ConnectionId, Kind, Span, Time};
-use super::operation::{doubled, Operation};
 use super::Machine;
+use super::contract::{ConnectionId, Kind, Span, Time};
+use super::operation::{Operation, doubled};
 
 /// The longest wait for the reply to a probe.
 const PROBE_MAX: Span = Span(16_000_000_000);

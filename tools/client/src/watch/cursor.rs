@@ -68,11 +68,7 @@ impl Cursor {
         let WatchOptions { from, to, keys_only, with_previous, .. } = &self.options;
         let cluster = if self.position.is_some() { cluster } else { ClusterId(0) };
         let watch = watch::Watch { from, to, start, cluster, keys_only: *keys_only };
-        if *with_previous {
-            Request::WatchWithPrevious(watch)
-        } else {
-            Request::Watch(watch)
-        }
+        if *with_previous { Request::WatchWithPrevious(watch) } else { Request::Watch(watch) }
     }
 
     /// Appends the frame's events to `out`, except those that an earlier connection has delivered.

@@ -5,10 +5,10 @@ use std::io::{Read, Write};
 use std::net::TcpListener;
 use std::time::Duration;
 
+use protocol::Index;
 use protocol::format::{Hello, HelloReply, Refusal};
 use protocol::reply::Reason;
 use protocol::snapshot::{Chunk, Transfer};
-use protocol::Index;
 use raftkv_client::{FetchError, SnapshotFetch};
 
 const TIMEOUT: Duration = Duration::from_secs(10);

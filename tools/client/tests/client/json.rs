@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::error::Error as _;
 use std::fmt::Debug;
 
-use raftkv_client::{from_json, to_json, Error};
+use raftkv_client::{Error, from_json, to_json};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize, Serializer};
 

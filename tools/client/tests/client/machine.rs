@@ -1,14 +1,14 @@
 //! Step-by-step tests of the client's state machine without sessions, sockets or a real clock. The main concern is the distinction
 //! between "not applied" and "outcome unknown".
 
-use protocol::reply::{Effect, Reason, Status};
 use protocol::RequestId;
+use protocol::reply::{Effect, Reason, Status};
+use raftkv_client::Cause;
 use raftkv_client::machine::{
     Action, ConnectionId, EndpointId, Failure, Input, Kind, OperationResult, Settings, Span, Time, Token,
 };
-use raftkv_client::Cause;
 
-use crate::rig::{answered, connect, failure, send, Rig, Sent, MS};
+use crate::rig::{MS, Rig, Sent, answered, connect, failure, send};
 
 /// Refuses every connection until the operation fails.
 fn fail_unreachable(rig: &mut Rig, actions: Vec<Action>) -> Failure {

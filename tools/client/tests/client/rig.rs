@@ -1,7 +1,7 @@
 //! Drives the client's state machine step by step, without sockets or a real clock.
 
-use protocol::reply::{Effect, Reason, SessionTerms, Status};
 use protocol::RequestId;
+use protocol::reply::{Effect, Reason, SessionTerms, Status};
 use raftkv_client::machine::{
     Action, ConnectionId, Failure, Input, Kind, Machine, Number, OperationResult, Settings, Span, Time, Token,
 };

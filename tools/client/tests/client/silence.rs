@@ -3,7 +3,7 @@
 use protocol::reply::{Reason, Status};
 use raftkv_client::machine::{Action, Input, Kind, Settings, Time, Token};
 
-use crate::rig::{answered, connect, failure, send, Rig, Sent, MS};
+use crate::rig::{MS, Rig, Sent, answered, connect, failure, send};
 
 /// Returns a rig that is connected to its first endpoint.
 fn connected() -> Rig {

@@ -2,11 +2,11 @@
 //! before.
 
 use front::etcd::messages::{Event, EventType, KeyValue, WatchCreateRequest, WatchRequest, WatchResponse};
-use net::grpc::{printable, Status};
+use net::grpc::{Status, printable};
 
 use super::tally::Tally;
-use crate::kubernetes::objects::{slot_of, Slot, Slots, Stamp};
-use crate::kubernetes::plan::{Action, Resource, RESOURCES};
+use crate::kubernetes::objects::{Slot, Slots, Stamp, slot_of};
+use crate::kubernetes::plan::{Action, RESOURCES, Resource};
 use crate::messages::revision_in;
 
 /// One API server's watch of one resource.
@@ -116,8 +116,8 @@ pub(super) fn undelivered(slots: &Slots) -> u64 {
 mod tests {
     use super::*;
     use crate::kubernetes::objects::Objects;
-    use crate::kubernetes::plan::tests::plan;
     use crate::kubernetes::plan::API_SERVERS;
+    use crate::kubernetes::plan::tests::plan;
     use crate::random::Random;
 
     /// An event of the first pod's slot: the number of its write, and whether it has the previous value.

@@ -3,7 +3,7 @@
 use std::io;
 
 use net::grpc::{Channel, Encoder, Method, Received, Status};
-use net::{nanos, Endpoints, Sockets};
+use net::{Endpoints, Sockets, nanos};
 
 use super::state::{State, Task};
 

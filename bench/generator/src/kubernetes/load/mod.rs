@@ -18,15 +18,15 @@ use std::io;
 use std::time::Duration;
 
 use front::etcd::messages::TxnRequest;
-use net::grpc::{path, Method};
-use net::nanos;
 use net::Caller;
+use net::grpc::{Method, path};
+use net::nanos;
 
 pub use tally::Tally;
 
 use super::dataset::Dataset;
 use super::objects::Stamp;
-use super::plan::{Action, Pace, Plan, Resource, API_SERVERS, EVENTS_PER_LEASE, RESOURCES};
+use super::plan::{API_SERVERS, Action, EVENTS_PER_LEASE, Pace, Plan, RESOURCES, Resource};
 use crate::interrupt;
 use crate::machine::process::{Monitored, Usage};
 use crate::messages::{Delete, Get, HasRevision, Operation, Put};

@@ -1,7 +1,7 @@
 //! The times at which writes are due. Each resource has a schedule of its own, so that one that must wait delays no
 //! other.
 
-use crate::kubernetes::plan::{rate_of, Resource};
+use crate::kubernetes::plan::{Resource, rate_of};
 
 /// The writes of one millisecond are due together, so that they share a wake-up and the writes to the sockets.
 const TICK: u64 = 1_000_000;

@@ -1,14 +1,14 @@
 //! The state of the API servers, and how replies and events change it. Nothing here sends a request.
 
 use front::etcd::messages::{KeyValue, RangeResponse, ResponseOp, TxnResponse};
-use net::grpc::{Received, Status};
 use net::Caller;
+use net::grpc::{Received, Status};
 
 use super::audit::{Stage, Watcher};
 use super::tally::Tally;
-use crate::kubernetes::dataset::{has_no_others, Dataset};
+use crate::kubernetes::dataset::{Dataset, has_no_others};
 use crate::kubernetes::objects::Slot;
-use crate::kubernetes::plan::{Resource, API_SERVERS, EVENTS_PER_LEASE, RESOURCES};
+use crate::kubernetes::plan::{API_SERVERS, EVENTS_PER_LEASE, RESOURCES, Resource};
 use crate::messages::revision_in;
 
 /// The purpose of a call.

@@ -1,15 +1,15 @@
 //! The requests of the API servers other than writes: watches, counts, leases, compactions and logins.
 
 use front::etcd::messages::{CompactionRequest, LeaseId, RangeRequest};
-use net::grpc::{path, Method};
-use net::{nanos, Caller};
+use net::grpc::{Method, path};
+use net::{Caller, nanos};
 
+use super::SWEEP_NS;
 use super::audit::Stage;
 use super::lines::Lines;
 use super::state::{Compaction, Renewal, State, Task};
-use super::SWEEP_NS;
 use crate::kubernetes::dataset::Dataset;
-use crate::kubernetes::plan::{Resource, API_SERVERS, COUNT_INTERVAL, RESOURCES, SPARE_LEASES};
+use crate::kubernetes::plan::{API_SERVERS, COUNT_INTERVAL, RESOURCES, Resource, SPARE_LEASES};
 
 pub(super) struct Upkeep {
     methods: Methods,

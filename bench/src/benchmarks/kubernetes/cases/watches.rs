@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use generator::interrupt;
 use generator::kubernetes::dataset::Dataset;
 use generator::kubernetes::plan::Resource;
-use generator::kubernetes::watches::{write, Watches};
+use generator::kubernetes::watches::{Watches, write};
 use generator::machine::process::Monitored;
 use net::Caller;
 

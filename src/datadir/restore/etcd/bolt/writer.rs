@@ -9,7 +9,7 @@ use std::io;
 use base::disk::File;
 use bytes::BufMut as _;
 
-use super::{hash_of, meta_checksum, BRANCH, ELEMENT_BYTES, HASH_BYTES, LEAF, MAGIC, PAGE_HEAD_BYTES, VERSION};
+use super::{BRANCH, ELEMENT_BYTES, HASH_BYTES, LEAF, MAGIC, PAGE_HEAD_BYTES, VERSION, hash_of, meta_checksum};
 
 const PAGE_BYTES: usize = 4096;
 const META: u16 = 4;

@@ -6,10 +6,10 @@ use std::io;
 
 use front::etcd::messages::{self, UserAddOptions};
 use kv::Users;
+use protocol::UserId;
 use protocol::password::PasswordHash;
 use protocol::roles::{KeyRange, Permission, ROOT_NAME};
-use protocol::users::{is_name, Account, Grant, Rights};
-use protocol::UserId;
+use protocol::users::{Account, Grant, Rights, is_name};
 
 use super::ConvertError;
 use crate::restore::etcd::bolt::Writer;

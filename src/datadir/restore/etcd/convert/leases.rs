@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::io;
 
 use front::etcd::messages::StoredLease;
-use kv::limits::NAMED_LEASE_MS_MAX;
 use kv::Store;
+use kv::limits::NAMED_LEASE_MS_MAX;
 use protocol::transaction::Expiry;
 use protocol::{LogTime, SessionId, UserId};
 

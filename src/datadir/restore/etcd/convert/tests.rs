@@ -4,9 +4,9 @@ mod history;
 
 use std::sync::Arc;
 
+use kv::Store;
 use kv::sessions::Origin;
 use kv::snapshot::Header;
-use kv::Store;
 use protocol::command::{Command, Operation};
 use protocol::format::{ClusterIdentity, Member};
 use protocol::password::PasswordHash;

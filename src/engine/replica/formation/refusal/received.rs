@@ -91,8 +91,7 @@ mod tests {
         ];
         let under_etcd_flags = "it belongs to cluster 000000000000000a, node 2 to 000000000000000b; check --data-dir";
         assert_eq!(cluster_of_sender(under_etcd_flags), Some(ClusterId(0xb)));
-        let of_a_third =
-            "it belongs to cluster 000000000000000a, and the settings of the empty node 2 lead to cluster \
+        let of_a_third = "it belongs to cluster 000000000000000a, and the settings of the empty node 2 lead to cluster \
                           000000000000000b, at a:1; stop the cluster that is retired";
         assert_eq!(cluster_of_sender(of_a_third), None);
         for (released, current, meaning) in vectors {

@@ -5,16 +5,14 @@ use std::fmt;
 use protocol::format::Hello;
 use storage::snapshot::is_continuation;
 
-use super::received::{NOT_ADDED, OF_CLUSTER, PERMANENT_REFUSAL};
 use super::Refusal;
+use super::received::{NOT_ADDED, OF_CLUSTER, PERMANENT_REFUSAL};
 use crate::replica::formation::is_known_by_url;
 
 /// A node cannot tell from a HELLO whether its peer was restored, or has taken over from etcd.
-const IN_A_MOVE: &str =
-    "In a move from etcd, their files differ, as the lines with `etcd's data` in their logs show: start \
+const IN_A_MOVE: &str = "In a move from etcd, their files differ, as the lines with `etcd's data` in their logs show: start \
                          etcd again on every member, and move through a snapshot of the right one";
-const LOST_IN_A_MOVE: &str =
-    "In a move from etcd, give it etcd's data directory. If that is lost, stop all members, and \
+const LOST_IN_A_MOVE: &str = "In a move from etcd, give it etcd's data directory. If that is lost, stop all members, and \
                               start one that has data once with --force-new-cluster";
 
 impl Refusal {
@@ -26,9 +24,11 @@ impl Refusal {
             Refusal::OwnNumber(_) => "it has reached itself, or a node with the same id; check that each URL in \
                                       `etcdctl member list` and --initial-cluster leads to a member of its own"
                 .to_owned(),
-            Refusal::Removed(_) => "it was removed from the cluster; to add it again, run `etcdctl member add`, and then \
+            Refusal::Removed(_) => {
+                "it was removed from the cluster; to add it again, run `etcdctl member add`, and then \
                                     start it with a new data directory"
-                .to_owned(),
+                    .to_owned()
+            }
             Refusal::NoCluster { own, .. } => format!(
                 "it is forming a new cluster, and node {own} waits to be admitted to an existing one; all founders need \
                  --initial-cluster-state=new from their first start"

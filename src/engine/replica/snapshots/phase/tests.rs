@@ -1,8 +1,8 @@
 //! Voters in a model whose time is the log's index. Each reviews its schedule after batches of its own.
 
 use base::random::SplitMix64;
-use protocol::format::Member;
 use protocol::Incarnation;
+use protocol::format::Member;
 
 use super::super::schedule::Threshold;
 use super::*;

@@ -6,7 +6,7 @@
 use std::io::Write as _;
 use std::ops::Range;
 
-use base64::prelude::{Engine as _, BASE64_STANDARD};
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde_json::Value as Json;
 
 use crate::etcd::wire::table::{Kind, Schema};

@@ -4,15 +4,15 @@ pub mod encoder;
 
 use std::fmt;
 
-use base64::alphabet::{STANDARD, URL_SAFE};
-use base64::engine::general_purpose::{GeneralPurpose, GeneralPurposeConfig};
-use base64::engine::DecodePaddingMode;
 use base64::Engine as _;
+use base64::alphabet::{STANDARD, URL_SAFE};
+use base64::engine::DecodePaddingMode;
+use base64::engine::general_purpose::{GeneralPurpose, GeneralPurposeConfig};
 use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::Value as Json;
 
-use super::table::{Field, Kind, Schema};
 use super::Sink;
+use super::table::{Field, Kind, Schema};
 use crate::etcd::status::{Code, Status};
 use crate::http;
 

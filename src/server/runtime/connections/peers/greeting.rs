@@ -8,9 +8,9 @@ use engine::node::links::{Answered, Stage, Target};
 use engine::replica::Replica;
 use log::debug;
 use protocol::format::{Hello, HelloReply, Purpose, Refusal};
-use protocol::{frame, Frame};
+use protocol::{Frame, frame};
 
-use super::{note, PeerError, Peers};
+use super::{PeerError, Peers, note};
 use crate::net::port::Port;
 use crate::net::refusals::Cause;
 use crate::net::sockets::Key;

@@ -302,7 +302,7 @@ impl Download<'_> {
                         "a newer snapshot replaced it during the download",
                         exit_code::OTHER,
                     )
-                    .into())
+                    .into());
                 }
             }
         }

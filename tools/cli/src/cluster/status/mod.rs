@@ -15,11 +15,11 @@ use client::{Client, NodeReport};
 use diagnostics::{FromJson as _, Query};
 use health::Finding;
 use protocol::reply::{NodeStatus, Role};
-use serde_json::{json, Value};
+use serde_json::{Value, json};
 
 use crate::args::{Globals, Output};
 use crate::output;
-use crate::output::report::{no_access, Report};
+use crate::output::report::{Report, no_access};
 
 /// The version of the JSON output. Incremented when a field is removed or changes its meaning, but not when one is added.
 const SCHEMA: u32 = 1;

@@ -2,7 +2,7 @@
 
 use health::WaitingLog;
 use protocol::reply::{Build, NodeStatus};
-use terminal::table::{self, cut, COLUMNS};
+use terminal::table::{self, COLUMNS, cut};
 
 use super::Row;
 use crate::text;
@@ -68,11 +68,7 @@ fn first_expiry(rows: &[Row]) -> Option<String> {
 }
 
 fn paint(text: &str, code: &str, colour: bool) -> String {
-    if colour {
-        format!("\x1b[{code}m{text}\x1b[0m")
-    } else {
-        text.to_owned()
-    }
+    if colour { format!("\x1b[{code}m{text}\x1b[0m") } else { text.to_owned() }
 }
 
 /// Formats the table, followed by a line for each node that has details beyond the columns.
@@ -93,11 +89,7 @@ fn nodes(rows: &[Row]) -> String {
         (!parts.is_empty()).then(|| wrap(&format!("node {}: {}", row.name(), parts.join(", "))) + "\n")
     });
     let more: String = more.collect();
-    if more.is_empty() {
-        table
-    } else {
-        format!("{table}\n{more}")
-    }
+    if more.is_empty() { table } else { format!("{table}\n{more}") }
 }
 
 pub(crate) fn waiting_log(log: WaitingLog) -> String {
@@ -129,11 +121,7 @@ fn version(build: &Build) -> String {
 
 /// Formats a revision, abbreviating it only if it is 10^15 or more. The threshold is high because revisions start at 10^12 after a restore.
 fn revision(number: u64) -> String {
-    if number < 10_u64.pow(15) {
-        number.to_string()
-    } else {
-        short(number)
-    }
+    if number < 10_u64.pow(15) { number.to_string() } else { short(number) }
 }
 
 /// Formats a number in at most seven characters, using an SI suffix if needed.

@@ -14,7 +14,7 @@ use serde_json::json;
 use crate::args::{ElectArgs, Globals, LockArgs, Output};
 use crate::output;
 use crate::output::report::Report;
-use crate::process::child::{Launcher, GRACE};
+use crate::process::child::{GRACE, Launcher};
 use crate::process::signals::Signals;
 use crate::security::denied;
 use crate::text::{self, json};

@@ -379,9 +379,11 @@ mod tests {
             ("settings", Warning, |node| node.heartbeat_ms = 50),
             ("settings", Warning, |node| node.state_bytes_max = 1 << 30),
         ];
-        assert!(of_nodes(&[(0, fit()), (1, fit())])
-            .iter()
-            .all(|check| check.result == Severity::Ok && check.remedy.is_none()));
+        assert!(
+            of_nodes(&[(0, fit()), (1, fit())])
+                .iter()
+                .all(|check| check.result == Severity::Ok && check.remedy.is_none())
+        );
         for (name, result, fault) in faults {
             let mut node = fit();
             fault(&mut node);

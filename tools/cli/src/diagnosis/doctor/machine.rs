@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use diagnostics::{Machine, Percentiles};
 use protocol::reply::Effect;
-use rustix::process::{getrlimit, Resource};
+use rustix::process::{Resource, getrlimit};
 use terminal::ProgressLine;
 
 use crate::output::report::Report;

@@ -11,7 +11,7 @@ use diagnostics::{BusyClient, Percentiles, Query, Sample, SlowRequests, Top};
 use terminal::table;
 
 use crate::args::{Globals, Output};
-use crate::diagnosis::reports::{self, micros, Source};
+use crate::diagnosis::reports::{self, Source, micros};
 use crate::output::report::Report;
 use crate::output::screen::Screen;
 use crate::output::{self};

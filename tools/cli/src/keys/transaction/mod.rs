@@ -8,7 +8,7 @@ use std::process::ExitCode;
 use base::exit_code;
 use client::{Client, Decision, Error, More, StepResult, Transaction};
 use protocol::command::Command;
-use serde_json::{json, Value};
+use serde_json::{Value, json};
 
 use crate::args::{Globals, Output};
 use crate::output;
@@ -16,7 +16,7 @@ use crate::output::report::Report;
 use crate::security::denied;
 use crate::text::{self, json};
 use crate::transfer::records::{self, Input};
-use parse::{parse, ParsedCondition, ParsedStep};
+use parse::{ParsedCondition, ParsedStep, parse};
 
 pub(crate) fn run(client: &mut Client, globals: &Globals, file: Option<&Path>) -> Result<ExitCode, Report> {
     let hint = "`raftkv transaction --help` shows the format; fix the input and run it again".to_owned();
@@ -69,11 +69,7 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, file: Option<&Path>) -
 
 /// Executes a transaction. One without writes is sent as a read, which needs no log entry.
 fn execute(client: &mut Client, transaction: Transaction<'_>) -> Result<Decision, Error> {
-    if transaction.writes() {
-        client.transaction(transaction)
-    } else {
-        client.read_transaction(transaction)
-    }
+    if transaction.writes() { client.transaction(transaction) } else { client.read_transaction(transaction) }
 }
 
 /// Appends a line for each step's result, indented by `depth`.

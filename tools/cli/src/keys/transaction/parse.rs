@@ -179,11 +179,7 @@ impl ParsedCondition {
             );
         };
         let condition = Self { key, to, fact, is };
-        if or_equal {
-            condition.or_equal()
-        } else {
-            Ok(condition)
-        }
+        if or_equal { condition.or_equal() } else { Ok(condition) }
     }
 
     /// Converts `<=` and `>=` to the protocol's `<` and `>` by moving the bound by one. `>= 0` becomes `< u64::MAX`, which always holds,
@@ -193,7 +189,7 @@ impl ParsedCondition {
         match (&mut self.fact, self.is) {
             (Value(value), Comparison::Less) => value.push(0),
             (Value(_), _) => {
-                return Err("\">=\" is not supported for values: use \"<\", and swap \"then\" and \"else\"".to_owned())
+                return Err("\">=\" is not supported for values: use \"<\", and swap \"then\" and \"else\"".to_owned());
             }
             (Revision(bound) | CreateRevision(bound) | Version(bound) | Owner(bound), is) => {
                 (self.is, *bound) = match (is, bound.checked_sub(1)) {

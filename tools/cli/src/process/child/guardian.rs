@@ -8,9 +8,9 @@ use std::process::{Child, Command};
 use std::time::Duration;
 
 use libc::pid_t;
-use rustix::process::{self, kill_process_group, Pid, Signal, WaitOptions};
+use rustix::process::{self, Pid, Signal, WaitOptions, kill_process_group};
 
-use super::{is_empty, GRACE};
+use super::{GRACE, is_empty};
 
 const POLL: Duration = Duration::from_millis(50);
 

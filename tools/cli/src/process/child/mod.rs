@@ -13,7 +13,7 @@ use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
 use std::process::{ChildStdin, Command, ExitStatus};
 use std::time::Duration;
 
-use libc::{c_int, SIGCHLD, SIGCONT, SIGINT, SIGTSTP, SIGTTIN, SIGTTOU};
+use libc::{SIGCHLD, SIGCONT, SIGINT, SIGTSTP, SIGTTIN, SIGTTOU, c_int};
 use protocol::reply::Effect;
 use rustix::io::Errno;
 use rustix::process::{self, Pid, Signal, WaitOptions};

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use base::exit_code;
 use protocol::reply::Effect;
-use x509_parser::prelude::{parse_x509_pem, GeneralName};
+use x509_parser::prelude::{GeneralName, parse_x509_pem};
 
 use super::identity::Certificate;
 use super::issue::{Ca, Issued};

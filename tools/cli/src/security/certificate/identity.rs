@@ -3,7 +3,7 @@
 use std::fmt;
 use std::path::Path;
 
-use base64::prelude::{Engine as _, BASE64_STANDARD};
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use x509_parser::pem::Pem;
 use x509_parser::prelude::{ParsedExtension, X509Certificate, X509Extension, X509Name};
 

@@ -6,13 +6,13 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use protocol::reply::Effect;
-use rustix::fs::{flock, FlockOperation};
+use rustix::fs::{FlockOperation, flock};
 use x509_parser::pem::Pem;
 use x509_parser::prelude::{CertificateRevocationList, FromDer as _};
 
 use super::files;
 use super::identity::Serial;
-use super::issue::{now, Ca};
+use super::issue::{Ca, now};
 use crate::connection::access::read_pem;
 use crate::output::report::Report;
 

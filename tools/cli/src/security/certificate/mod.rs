@@ -12,10 +12,10 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use clap::{value_parser, Args, Subcommand};
+use clap::{Args, Subcommand, value_parser};
 use serde_json::json;
 
-use crate::args::{directory, examples, Globals};
+use crate::args::{Globals, directory, examples};
 use crate::output;
 use crate::output::report::Report;
 use files::{Existing, Pair};

@@ -130,7 +130,9 @@ fn steps(stored: Option<&Stored>, list: &List, dir: &Path) -> String {
         format!("First: install {} and its key on the node, or it is locked out.", current.display())
     } else {
         let arguments = format!("{} --node --force --dir {}", quoted(&name_of(node)), quoted(&dir.to_string_lossy()));
-        format!("First: install a new certificate on the node, or it is locked out:\n        raftkv certificate new {arguments}")
+        format!(
+            "First: install a new certificate on the node, or it is locked out:\n        raftkv certificate new {arguments}"
+        )
     };
     format!(
         "{renewal}\n{install}\nClients do not read the list, so to them the key still passes as a node's.\n\

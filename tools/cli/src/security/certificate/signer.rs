@@ -8,7 +8,7 @@ use rcgen::{CertificateParams, CertificateRevocationListParams, DistinguishedNam
 use rcgen::{KeyPair, PublicKeyData, SignatureAlgorithm, SigningKey};
 use yasna::ASN1Result;
 
-use super::identity::{pem, CaName};
+use super::identity::{CaName, pem};
 
 /// The positions of the issuer among the signed fields, in RFC 5280's `TBSCertificate` and `TBSCertList`.
 const ISSUER_IN_CERTIFICATE: usize = 3;

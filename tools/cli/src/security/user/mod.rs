@@ -9,10 +9,10 @@ use base::exit_code;
 use clap::{Args, Subcommand};
 use client::{Client, Error, Reason, Rights, Status};
 use notation::items;
-use protocol::users::{is_name, NAME_BYTES_MAX};
+use protocol::users::{NAME_BYTES_MAX, is_name};
 use serde_json::json;
 
-use crate::args::{examples, Globals};
+use crate::args::{Globals, examples};
 use crate::connection::password;
 use crate::output;
 use crate::output::report::Report;

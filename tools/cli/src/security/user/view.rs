@@ -1,7 +1,7 @@
 //! Formats users as tables and as JSON.
 
 use client::{Client, Error, Grant, KeyRange, Rights, User, UserId, UserList, UserRole};
-use serde_json::{json, Value};
+use serde_json::{Value, json};
 use terminal::table;
 
 use crate::args::Output;
@@ -105,11 +105,7 @@ pub(crate) fn noted(text: &str, notes: &[String]) -> String {
 }
 
 pub(crate) fn keys(prefix: &[u8]) -> String {
-    if prefix.is_empty() {
-        "'' (all keys)".to_owned()
-    } else {
-        text::show(prefix)
-    }
+    if prefix.is_empty() { "'' (all keys)".to_owned() } else { text::show(prefix) }
 }
 
 pub(crate) fn rights_as_json(rights: Rights) -> Value {

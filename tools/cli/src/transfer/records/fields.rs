@@ -6,11 +6,11 @@ use std::fmt;
 use std::io::Read;
 
 use serde::de::{Deserialize, DeserializeSeed, Deserializer, Error as _, MapAccess, SeqAccess, Visitor};
-use serde_json::error::Category;
 use serde_json::Value;
+use serde_json::error::Category;
 
-use super::letters::{Position, TextReader};
 use super::Fault;
+use super::letters::{Position, TextReader};
 use crate::text::{self, json};
 
 /// The field that holds etcdctl's list.

@@ -46,11 +46,7 @@ impl Position {
     /// Returns the line to report for a syntax error: the line of the last non-whitespace byte. If the last byte read is the `{` of a new
     /// object, returns the line of the non-whitespace byte before it.
     pub(super) fn line_of_gap(&self) -> u64 {
-        if self.last.get() == b'{' {
-            self.line_before.get()
-        } else {
-            self.line_non_blank.get()
-        }
+        if self.last.get() == b'{' { self.line_before.get() } else { self.line_non_blank.get() }
     }
 
     fn pass(&self, letter: u8) {

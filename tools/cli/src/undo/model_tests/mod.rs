@@ -15,8 +15,8 @@ use backup_reader::BackupError;
 use clap::Parser;
 use client::{ClusterId, Expiry, Index, SessionId};
 use notation::Point;
-use protocol::reply::{Item, Versioned};
 use protocol::LogTime;
+use protocol::reply::{Item, Versioned};
 
 use super::cluster::Cluster as _;
 use super::console::Console;
@@ -24,7 +24,7 @@ use super::rules::DEADLINE_TOLERANCE_MS;
 use super::{BackupKeys, UndoArgs};
 use crate::args::Output;
 use world::{
-    Keys, Moment, Value, World, ANN, CLAIM, ELECTION, EVENT, LEASE_OBJECT, MARK, NAMESPACE, ROOT, START_MS, TTL_LOCK,
+    ANN, CLAIM, ELECTION, EVENT, Keys, LEASE_OBJECT, MARK, Moment, NAMESPACE, ROOT, START_MS, TTL_LOCK, Value, World,
 };
 
 const UNDOS_PER_SEED: usize = 12;

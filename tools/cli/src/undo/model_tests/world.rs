@@ -9,14 +9,14 @@ use client::{
     RevisionAt, RevisionSummary, Rights, Sequence, SessionId, Span, Status, Step, TransactionBuilder, Ttl, UserId,
 };
 use kv::sessions::Origin;
-use kv::{expiry_at, upper_bound, Outcome, Refusal, Reply, Store, Timeline};
+use kv::{Outcome, Refusal, Reply, Store, Timeline, expiry_at, upper_bound};
+use protocol::LogTime;
 use protocol::keys::prefix_end;
 use protocol::users::{UserAction, UserChange};
-use protocol::LogTime;
 
 use crate::history::point::Skew;
 use crate::output::report::Report;
-use crate::undo::cluster::{local_error, owned, ChangePage, Cluster, Stored, VersionPage};
+use crate::undo::cluster::{ChangePage, Cluster, Stored, VersionPage, local_error, owned};
 
 pub const ROOT: UserId = UserId(2);
 /// This user may read and write only the keys under `app/`.

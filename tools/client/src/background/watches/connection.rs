@@ -9,7 +9,7 @@ use protocol::{ClusterId, RequestId};
 use super::WatchId;
 use crate::limits::WATCHES_PER_CONNECTION_MAX;
 use crate::link::Link;
-use crate::watch::{header, Cursor, MEMBERS_INTERVAL};
+use crate::watch::{Cursor, MEMBERS_INTERVAL, header};
 
 /// Late replies to the dialer's requests may still arrive, and those have low ids.
 const FIRST_REQUEST: RequestId = RequestId(1 << 48);

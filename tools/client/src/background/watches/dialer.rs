@@ -5,11 +5,11 @@
 
 use std::time::Duration;
 
-use mio::event::Event;
 use mio::Registry;
+use mio::event::Event;
+use protocol::ClusterId;
 use protocol::reply::{Effect, NodeStatus, ReplyBody, Status};
 use protocol::request::Request;
-use protocol::ClusterId;
 
 use crate::driver::{Driver, Encoded, Origin};
 use crate::error::{Cause, Error};
