@@ -108,7 +108,7 @@ impl AsyncLease {
 
     /// Ends when [`Self::is_alive`] turns false: when the lease is found to be gone, or at nine tenths of the TTL after the
     /// last acknowledged renewal was sent. A lost lease is not renewed again, so open a new one.
-    pub fn lost(&self) -> impl Future<Output = ()> + Send + 'static {
+    pub fn lost(&self) -> impl Future<Output = ()> + Send + 'static + use<> {
         let core = Arc::clone(self.core());
         async move { core.lost().await }
     }

@@ -158,7 +158,7 @@ impl AsyncLock {
     }
 
     /// Ends when [`Self::is_held`] turns false, or the lock is released. A failed node or connection alone is no loss.
-    pub fn lost(&self) -> impl Future<Output = ()> + Send + 'static {
+    pub fn lost(&self) -> impl Future<Output = ()> + Send + 'static + use<> {
         let is_over = Arc::clone(&self.is_over);
         race(self.lease().lost(), async move { is_over.until(|is_over| *is_over).await })
     }

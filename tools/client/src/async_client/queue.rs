@@ -204,7 +204,7 @@ impl AsyncJob {
     }
 
     /// Ends when the worker's lease is lost. Another worker may then get the job.
-    pub fn lost(&self) -> impl Future<Output = ()> + Send + 'static {
+    pub fn lost(&self) -> impl Future<Output = ()> + Send + 'static + use<> {
         self.lease().lost()
     }
 
