@@ -131,7 +131,8 @@ impl Chunk {
             return Err(Error::damaged(object, "it is no chunk"));
         }
         let flags = contents.get_u32_le();
-        let mut offset_ms = Some(contents.get_i64_le()).filter(|_| flags & HAS_OFFSET != 0);
+        let stored_offset_ms = contents.get_i64_le();
+        let mut offset_ms = (flags & HAS_OFFSET != 0).then_some(stored_offset_ms);
         let is_dated = flags & IS_DATED != 0;
         let mut link = object.from;
         let mut entries = Vec::new();

@@ -588,7 +588,7 @@ impl Follower {
         let mut stored = Vec::new();
         let sealed = self.archiver.recipients.seal(object, &mut stored, |out| std::io::copy(&mut &contents[..], out));
         let object = sealed.map_err(Error::storage("seal", "a chunk"))?;
-        self.idle_mark_ms = Some(time_ms).filter(|_| object.is_idle_mark());
+        self.idle_mark_ms = object.is_idle_mark().then_some(time_ms);
         self.open = Some(OpenChunk::after(&object));
         self.unsent.push_back((object, stored));
         Ok(())

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::Text;
 
 /// The bytes that end a part of a key's name.
-const SEPARATORS: [u8; 2] = [b'/', b':'];
+const SEPARATORS: [u8; 2] = *b"/:";
 const GROUPS_MAX: usize = 50;
 const LARGEST_MAX: usize = 10;
 

@@ -99,10 +99,10 @@ impl Store {
         if self.sessions.is_overdue_lease(origin.session, origin.log_time) {
             self.expire_lease(origin.session);
         }
-        if !self.users.are_initial() || Users::are_changed_by(command) {
-            if let Some(executed) = self.guard(revision, origin, command) {
-                return Some(Reply::Executed(executed));
-            }
+        if (!self.users.are_initial() || Users::are_changed_by(command))
+            && let Some(executed) = self.guard(revision, origin, command)
+        {
+            return Some(Reply::Executed(executed));
         }
         let outcome = match command {
             Command::OpenSession | Command::OfferSession => self.sessions.open(revision, origin, None, self.level),

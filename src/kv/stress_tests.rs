@@ -237,7 +237,7 @@ fn read_history(mut reader: Reader, pins: &AtomicU64, stop: &AtomicBool) {
         }
         let compacted = history.bounds().compacted;
         drop(pinned);
-        reader.hold_history(Some(Hold::at(compacted)).filter(|_| salt % 3 == 0));
+        reader.hold_history((salt % 3 == 0).then_some(Hold::at(compacted)));
         pins.fetch_add(1, Ordering::Relaxed);
     }
 }

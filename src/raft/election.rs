@@ -406,11 +406,11 @@ impl Raft {
         self.links.insert(peer);
         self.note_commit_for(peer);
         self.forget_last_entries(peer);
-        if let Role::Leader(leader) = &mut self.role {
-            if let Some(progress) = leader.progress(peer) {
-                progress.is_rolled_back = false;
-                progress.link_changed();
-            }
+        if let Role::Leader(leader) = &mut self.role
+            && let Some(progress) = leader.progress(peer)
+        {
+            progress.is_rolled_back = false;
+            progress.link_changed();
         }
         self.boot_early(now);
     }

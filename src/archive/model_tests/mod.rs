@@ -280,7 +280,7 @@ fn a_restore_is_the_state_at_its_time_or_is_refused_c191_c192_c195() {
     let [mut restored, mut refused, mut deleted, mut lines, mut gaps] = [0; 5];
     for seed in seeds(8, 400) {
         let _seed = Seed(seed);
-        let mut rig = Rig::new(seed, Some(KEEP_MS).filter(|_| !seed.is_multiple_of(4)));
+        let mut rig = Rig::new(seed, (!seed.is_multiple_of(4)).then_some(KEEP_MS));
         (0..1_000).for_each(|_| rig.step());
         rig.check_present();
         let seconds = (rig.world().now_ms - BEGINNING_MS) / 1_000;

@@ -456,10 +456,10 @@ impl Handle {
 
 impl Drop for Lock {
     fn drop(&mut self) {
-        if let Ok(mut state) = self.disk.state.lock() {
-            if state.generation == self.generation {
-                state.locks.remove(&self.dir);
-            }
+        if let Ok(mut state) = self.disk.state.lock()
+            && state.generation == self.generation
+        {
+            state.locks.remove(&self.dir);
         }
     }
 }

@@ -350,7 +350,7 @@ impl SpaceKeeper {
         let is_snapshot_due = plan.is_snapshot_due || regains_fallback || must_yield && !may_yield;
         let limits = SpaceLimits {
             // During a snapshot, the sizes still describe the files that it replaces.
-            outdated: Some(state.snapshot).filter(|_| is_snapshot_due && self.usage.unfinished.is_none()),
+            outdated: (is_snapshot_due && self.usage.unfinished.is_none()).then_some(state.snapshot),
             snapshot_bytes_max_now: plan.next_max,
             snapshot_bytes_max: Some(self.snapshot_max).filter(|bytes| *bytes != u64::MAX),
             log_bytes_per_second: plan.log_bytes_per_second.filter(|rate| *rate < NARROWING_RATE_MAX),

@@ -22,10 +22,10 @@ impl Connections {
     #[inline]
     pub fn oldest_displaceable(&mut self) -> Option<Time> {
         while let Some(id) = self.displaceable.front() {
-            if let Some(client) = self.clients.get_mut(*id) {
-                if client.is_displaceable(&mut self.service) {
-                    return Some(client.opened);
-                }
+            if let Some(client) = self.clients.get_mut(*id)
+                && client.is_displaceable(&mut self.service)
+            {
+                return Some(client.opened);
             }
             self.displaceable.pop_front();
         }

@@ -157,7 +157,8 @@ impl Run {
         let expected = &self.model.states[state.revision().0 as usize];
         assert_eq!(&keys_of(state), expected, "at revision {}", state.revision());
         let from = self.commands.key();
-        let to = Some(self.commands.key()).filter(|_| self.commands.one_in(2));
+        let end = self.commands.key();
+        let to = self.commands.one_in(2).then_some(end);
         let items = expected.iter().map(|(key, stored)| Item { key, versioned: stored.versioned() });
         let within = items.filter(|item| item.key >= from && to.is_none_or(|to| item.key < to));
         assert_eq!(Vec::from_iter(state.range(from, to)), Vec::from_iter(within), "from {from:?} to {to:?}");

@@ -237,7 +237,7 @@ impl Open {
         restrict(&file, path);
         let found = file.metadata()?;
         let bytes = if found.is_file() { found.len() } else { 0 };
-        let mut last = [b'\n'];
+        let mut last = *b"\n";
         if bytes > 0 {
             file.read_exact_at(&mut last, bytes - 1)?;
         }
@@ -248,7 +248,7 @@ impl Open {
             identity: (found.dev(), found.ino()),
             bytes,
             period: if bytes > 0 { rotation.period(modified) } else { None },
-            torn: last != [b'\n'],
+            torn: last != *b"\n",
         })
     }
 

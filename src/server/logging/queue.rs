@@ -181,10 +181,11 @@ impl Queue {
     /// Wakes the writer. The fence pairs with the one in `sleep`: either the writer sees the earlier stores, or this thread sees `asleep`.
     fn wake(&self) {
         std::sync::atomic::fence(Ordering::SeqCst);
-        if self.asleep.load(Ordering::Relaxed) && self.asleep.swap(false, Ordering::Relaxed) {
-            if let Some(writer) = self.writer.get() {
-                writer.thread.unpark();
-            }
+        if self.asleep.load(Ordering::Relaxed)
+            && self.asleep.swap(false, Ordering::Relaxed)
+            && let Some(writer) = self.writer.get()
+        {
+            writer.thread.unpark();
         }
     }
 }

@@ -201,8 +201,7 @@ impl Certificates {
         let (before, kept) = (self.credentials(), BTreeSet::from_iter(credentials.revoked_serials()));
         let mut state = lock(&self.state);
         // A warning that the operator has dismissed does not return.
-        let reported =
-            Some(std::mem::take(&mut state.readmitted)).filter(|_| cautions::is_raised(Caution::ShrunkRevocations));
+        let reported = cautions::is_raised(Caution::ShrunkRevocations).then(|| std::mem::take(&mut state.readmitted));
         let earlier = reported.iter().flatten().map(Vec::as_slice).chain(before.revoked_serials());
         state.readmitted = earlier.filter(|serial| !kept.contains(serial)).map(<[u8]>::to_vec).collect();
         match state.readmitted.first() {

@@ -236,10 +236,10 @@ impl HandshakeLoop {
             if self.port == Port::Clients && !self.process.admits(now, &mut stream) {
                 continue;
             }
-            if self.seats.taken() >= self.share() {
-                if let Some(key) = self.eviction_candidate() {
-                    self.close(key);
-                }
+            if self.seats.taken() >= self.share()
+                && let Some(key) = self.eviction_candidate()
+            {
+                self.close(key);
             }
             let deadline = now + timeout(limits::tls::HANDSHAKE_MS);
             self.insert(self.new_pending(now, stream, Stage::Silent, deadline));
@@ -287,10 +287,11 @@ impl HandshakeLoop {
             Stage::Accepting | Stage::Dialling(_) => match stream.establish() {
                 Ok(false) => {}
                 Ok(true) => {
-                    if *stage == Stage::Accepting && stream.port() == Port::Peers {
-                        if let Err(error) = self.certificates.check_caller(stream) {
-                            return self.fail(key, error);
-                        }
+                    if *stage == Stage::Accepting
+                        && stream.port() == Port::Peers
+                        && let Err(error) = self.certificates.check_caller(stream)
+                    {
+                        return self.fail(key, error);
                     }
                     self.check_source(key);
                 }

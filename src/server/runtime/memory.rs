@@ -220,10 +220,10 @@ impl Watcher {
             let limit = diagnostics::memory_limit();
             let (previous, _) = std::mem::replace(&mut self.reading, (limit, now + LIMIT_INTERVAL));
             // A file that cannot be read for a moment looks like a higher limit, so that needs a second reading.
-            if let Some(limit) = limit.filter(|bytes| *bytes < LIMIT.load(Ordering::Relaxed) || limit == previous) {
-                if LIMIT.swap(limit, Ordering::Relaxed) != limit {
-                    limit_allocator(limit, self.meter.as_ref());
-                }
+            if let Some(limit) = limit.filter(|bytes| *bytes < LIMIT.load(Ordering::Relaxed) || limit == previous)
+                && LIMIT.swap(limit, Ordering::Relaxed) != limit
+            {
+                limit_allocator(limit, self.meter.as_ref());
             }
         }
         // An idle replica would neither notice a new limit nor return a loan.

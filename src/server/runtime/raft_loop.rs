@@ -308,10 +308,10 @@ impl RaftLoop {
         if begins {
             self.replica.about_to_stop(now);
         }
-        if self.replica.may_stop() {
-            if let Some(handover_done) = self.handed_over.take() {
-                let _ = handover_done.send(()); // the main thread may have stopped waiting
-            }
+        if self.replica.may_stop()
+            && let Some(handover_done) = self.handed_over.take()
+        {
+            let _ = handover_done.send(()); // the main thread may have stopped waiting
         }
         begins
     }

@@ -119,7 +119,12 @@ impl Backup {
             match reader.next()? {
                 Piece::Sessions(block) => sessions.extend(block),
                 Piece::End(_) => {
-                    return self.rewind_with(revision, (&self.header, self.past.stamps.offset()), sessions.iter(), path);
+                    return self.rewind_with(
+                        revision,
+                        (&self.header, self.past.stamps.offset()),
+                        sessions.iter(),
+                        path,
+                    );
                 }
                 _ => {}
             }

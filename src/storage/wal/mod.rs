@@ -696,7 +696,7 @@ impl Wal {
         let term = self.meta().hard_state.term;
         let mark = EndMark { synced_to: writer.end(), last, chain, occasion, commit: self.commit, term };
         self.marked = Some(writer.end());
-        self.running_mark = Some(mark).filter(|_| occasion == Occasion::Running);
+        self.running_mark = (occasion == Occasion::Running).then_some(mark);
         mark.write(&self.disk, &self.dir, owner)
     }
 

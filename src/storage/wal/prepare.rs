@@ -68,7 +68,7 @@ const READY: u64 = u64::MAX;
 /// Keeps the unfinished segment for another attempt. If its sync failed, the segment is discarded instead, and preparation starts over (C-6).
 fn keep_if_usable(next: &mut Next, unfinished: Unfinished, error: &WalError) {
     let is_lost = matches!(error, WalError::Disk(failed) if failed.operation == SYNC_NEW);
-    next.unfinished = Some(unfinished).filter(|_| !is_lost);
+    next.unfinished = (!is_lost).then_some(unfinished);
 }
 
 impl Preparer {
@@ -299,10 +299,10 @@ impl Preparer {
                 return Ok(unfinished);
             }
         }
-        if next.uses_standby {
-            if let Some(unfinished) = Unfinished::over(disk, dir, &self.standbys(), header, *writes)? {
-                return Ok(unfinished);
-            }
+        if next.uses_standby
+            && let Some(unfinished) = Unfinished::over(disk, dir, &self.standbys(), header, *writes)?
+        {
+            return Ok(unfinished);
         }
         Unfinished::begin(disk, dir, header, *writes)
     }

@@ -221,7 +221,7 @@ impl LogReader {
         let header = self.view.header(index);
         let base = self.view.base();
         if index <= base.id.index {
-            return Ok(Some(base).filter(|_| index == base.id.index));
+            return Ok((index == base.id.index).then_some(base));
         }
         Ok(header?.map(|header| header.position()))
     }

@@ -246,10 +246,10 @@ pub fn has_header(segment: &[u8], salt: u64, offset: u64) -> bool {
 pub fn find_batch(segment: &[u8], salt: u64, from: u64) -> Option<(u64, Batch)> {
     let mut offset = from.next_multiple_of(8) as usize;
     while let Some(rest) = segment.get(offset..).filter(|rest| rest.len() >= BATCH_BYTES as usize) {
-        if rest.starts_with(BATCH_MAGIC) {
-            if let Ok(batch) = read_batch(rest, salt, offset as u64) {
-                return Some((offset as u64, batch));
-            }
+        if rest.starts_with(BATCH_MAGIC)
+            && let Ok(batch) = read_batch(rest, salt, offset as u64)
+        {
+            return Some((offset as u64, batch));
         }
         offset += 8;
     }

@@ -262,8 +262,8 @@ impl IoThread {
                 self.front.writable(socket.id);
             }
             let mut taken = 0;
-            while let Some((frame, length)) = Some(&socket.output[taken..])
-                .filter(|_| is_native(&self.locals, socket.id))
+            while let Some((frame, length)) = is_native(&self.locals, socket.id)
+                .then_some(&socket.output[taken..])
                 .and_then(|rest| split(rest, FRAME_BYTES_MAX).expect("undamaged"))
             {
                 if frame.number() != Kind::HelloReply as u8 {

@@ -179,7 +179,7 @@ impl Node {
         let before = std::mem::replace(&mut self.process.as_mut().expect("it runs").disk_use.reading_back, index);
         let Some(index) = index.filter(|_| index != before) else { return };
         let is_damaged = self.damage.harmed && !self.is_intact(index);
-        self.process.as_mut().expect("it runs").disk_use.damaged = Some(index).filter(|_| is_damaged);
+        self.process.as_mut().expect("it runs").disk_use.damaged = is_damaged.then_some(index);
         if !is_damaged {
             // The other snapshots may go at any time from now on.
             self.damage.is_covered_once = true;

@@ -285,15 +285,15 @@ impl Node {
 
     /// Cuts the power in the middle of the log's current operation. `now` is the node's local time.
     pub fn cut_power(&mut self, now: Time) {
-        if let Some(mut process) = self.process.take() {
-            if self.random.chance(900) {
-                if !process.group.is_empty() {
-                    base::mark!("simulation: power lost while the log was written");
-                }
-                self.disk.crash_at(self.disk.operations() + self.random.pick(&[1, 2, 2, 2, 3, 4, 6]));
-                let _ = process.writer.commit();
-                process.bulk.run_on(now);
+        if let Some(mut process) = self.process.take()
+            && self.random.chance(900)
+        {
+            if !process.group.is_empty() {
+                base::mark!("simulation: power lost while the log was written");
             }
+            self.disk.crash_at(self.disk.operations() + self.random.pick(&[1, 2, 2, 2, 3, 4, 6]));
+            let _ = process.writer.commit();
+            process.bulk.run_on(now);
         }
         self.lost_unsynced |= self.disk.power_cut(self.random.next()) > 0;
     }

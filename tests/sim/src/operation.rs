@@ -207,10 +207,10 @@ pub fn check_fate(indeterminate: &IndeterminateWrite, node: u32, reply: &Reply<'
     if reply.body != ReplyBody::Fate(fate.into()) {
         violated("C-24: what became of a write follows from the log", node, format!("{:?}, not {fate:?}", reply.body));
     }
-    if let Fate::Executed(executed) = fate {
-        if executed_at(&indeterminate.action, node, executed.revision, oracle) != executed {
-            violated("C-24: a write has one result", node, format!("{executed:?} is told at {index}"));
-        }
+    if let Fate::Executed(executed) = fate
+        && executed_at(&indeterminate.action, node, executed.revision, oracle) != executed
+    {
+        violated("C-24: a write has one result", node, format!("{executed:?} is told at {index}"));
     }
     fate
 }

@@ -205,14 +205,10 @@ impl Oracle {
             return;
         }
         let id = |seen: &Seen| seen.log.get(matched).map(|entry| entry.header.id);
-        if let (Some(own), Some(other)) = (id(own), id(other)) {
-            if own != other {
-                violated(
-                    "I-23: what is acknowledged is the leader's",
-                    node,
-                    format!("{own:?}, the leader's is {other:?}"),
-                );
-            }
+        if let (Some(own), Some(other)) = (id(own), id(other))
+            && own != other
+        {
+            violated("I-23: what is acknowledged is the leader's", node, format!("{own:?}, the leader's is {other:?}"));
         }
     }
 
@@ -248,10 +244,10 @@ impl Oracle {
         }
         let counted = raft.is_leader() && seen.led == term && commit > was.1;
         (seen.term, seen.commit, seen.applied) = is;
-        if let Some(header) = seen.log.get(commit).map(|entry| &entry.header).filter(|_| counted) {
-            if header.id.term.0 != term {
-                violated("a leader commits entries of its own term", node, format!("{header:?} in term {term}"));
-            }
+        if let Some(header) = seen.log.get(commit).map(|entry| &entry.header).filter(|_| counted)
+            && header.id.term.0 != term
+        {
+            violated("a leader commits entries of its own term", node, format!("{header:?} in term {term}"));
         }
         for index in was.1 + 1..=commit {
             if index < seen.log.first && index <= self.committed.len() as u64 {

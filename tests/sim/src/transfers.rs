@@ -86,7 +86,7 @@ impl Bulk {
     }
 
     pub fn take_snapshot(&mut self, wanted: TakeSnapshot) {
-        self.taking = Some(wanted.view.revision).filter(|_| !wanted.is_copy);
+        self.taking = (!wanted.is_copy).then_some(wanted.view.revision);
         self.worker.writer.begin(wanted, &mut self.worker.shared);
     }
 

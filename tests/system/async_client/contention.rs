@@ -98,7 +98,8 @@ fn idle_blocking_workers_pause_and_read_once_they_have_lost_a_job_c303() {
                 wait(rival.remove(race.contested.as_ref().expect("just seen"))).expect("an answer");
                 race.losses += 1;
                 let has_paused = race.losses > 1 && race.longest_pause >= PAUSE;
-                race.contested = Some(push()).filter(|_| !has_paused && race.losses < LOSSES_MAX);
+                let pushed = push();
+                race.contested = (!has_paused && race.losses < LOSSES_MAX).then_some(pushed);
             }
             Request::Write(_) if race.taken_early.as_ref().is_some_and(is_about) => {
                 in_vain.store(true, Ordering::Relaxed)

@@ -189,7 +189,7 @@ fn check_all_lines(end: &str) {
 fn log_for_ever() {
     let path = std::env::var_os("LOGGING_FILE").expect("a file");
     logging::start(Options { sinks: vec![Sink::file(path.into())], ..Options::default() }).expect("it starts");
-    for n in 0_u64.. {
+    for n in 0_u64..=u64::MAX {
         info!("a line that is as long as the others, number {n:019}");
     }
 }

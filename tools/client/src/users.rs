@@ -52,12 +52,12 @@ impl Client {
 
     fn change_user(&mut self, name: &str, action: UserAction<'_>) -> Result<Written, Error> {
         check_name("user", name)?;
-        if let UserAction::Grant(rights, prefix) | UserAction::Revoke(rights, prefix) = action {
-            if rights == Rights::NONE || prefix.len() > PREFIX_BYTES_MAX {
-                return Err(invalid_change(&format!(
-                    "a permission needs at least one right and a prefix of at most {PREFIX_BYTES_MAX} bytes"
-                )));
-            }
+        if let UserAction::Grant(rights, prefix) | UserAction::Revoke(rights, prefix) = action
+            && (rights == Rights::NONE || prefix.len() > PREFIX_BYTES_MAX)
+        {
+            return Err(invalid_change(&format!(
+                "a permission needs at least one right and a prefix of at most {PREFIX_BYTES_MAX} bytes"
+            )));
         }
         self.write(Command::ChangeUsers(UserChange { name, action }))
     }

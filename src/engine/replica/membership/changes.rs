@@ -31,15 +31,15 @@ pub fn change_members(
             return Err(NotChanged::IsHere);
         }
     }
-    if let MemberChange::Admit { member, .. } | MemberChange::Move { member } = &change.change {
-        if let Some(other) = user_of_addresses(current, member) {
-            return Err(NotChanged::Taken(other));
-        }
+    if let MemberChange::Admit { member, .. } | MemberChange::Move { member } = &change.change
+        && let Some(other) = user_of_addresses(current, member)
+    {
+        return Err(NotChanged::Taken(other));
     }
-    if let MemberChange::Promote { node, .. } = change.change {
-        if !appender.raft.is_in_sync(now, node) {
-            return Err(NotChanged::Behind);
-        }
+    if let MemberChange::Promote { node, .. } = change.change
+        && !appender.raft.is_in_sync(now, node)
+    {
+        return Err(NotChanged::Behind);
     }
     let stays = next.is_voter(appender.formation.id()) && next.names(appender.formation.id(), settings.incarnation);
     if !stays {

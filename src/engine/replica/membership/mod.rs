@@ -163,17 +163,17 @@ impl Members {
     pub fn answer_changes(&mut self, raft: &Raft, effects: &mut Effects) {
         let leader = raft.leader();
         let is_leader = raft.is_leader();
-        if let Some((id, reply_to)) = self.asked {
-            if let Some(is_committed) = fate_of_change(id, raft) {
-                self.asked = None;
-                answer_change(reply_to, is_committed.then_some(()).ok_or(NotChanged::Unknown), effects);
-            }
+        if let Some((id, reply_to)) = self.asked
+            && let Some(is_committed) = fate_of_change(id, raft)
+        {
+            self.asked = None;
+            answer_change(reply_to, is_committed.then_some(()).ok_or(NotChanged::Unknown), effects);
         }
-        if !self.is_handing_over() {
-            if let Some(reply_to) = self.leaves.take() {
-                let why = if is_leader { NotChanged::LeadsAlone } else { NotChanged::NotLeader(leader) };
-                answer_change(reply_to, Err(why), effects);
-            }
+        if !self.is_handing_over()
+            && let Some(reply_to) = self.leaves.take()
+        {
+            let why = if is_leader { NotChanged::LeadsAlone } else { NotChanged::NotLeader(leader) };
+            answer_change(reply_to, Err(why), effects);
         }
     }
 

@@ -80,10 +80,10 @@ impl Search {
     pub fn complete_shared(&mut self, context: &mut Context<'_>, prefix: &Span) -> Result<(), Halt> {
         assert!(self.wanted == Wanted::Leader);
         let id = (self.revision, prefix.from.clone());
-        if let Some(shared) = context.scratch.searches.take(&id) {
-            if shared.progress() > self.progress() {
-                *self = shared;
-            }
+        if let Some(shared) = context.scratch.searches.take(&id)
+            && shared.progress() > self.progress()
+        {
+            *self = shared;
         }
         let result = self.complete(context, prefix);
         context.scratch.searches.insert(id, self.clone());

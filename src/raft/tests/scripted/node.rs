@@ -350,10 +350,10 @@ impl Node {
         for (position, (_, append)) in pending.iter().enumerate() {
             if position < appends {
                 self.durable.write(append, usize::MAX);
-            } else if position == appends {
-                if let Some(entries) = entries {
-                    self.durable.write(append, entries);
-                }
+            } else if position == appends
+                && let Some(entries) = entries
+            {
+                self.durable.write(append, entries);
             }
         }
         self.handed = self.durable.clone();

@@ -138,11 +138,11 @@ fn real_time(history: &History, owners: &BTreeMap<u64, usize>) -> Result<(), Str
         }
         // A later page of a scan shows the revision at which the scan began, not the state at the time of the request.
         let bound = !matches!(operation.action, Action::Page { view: Some(_), .. });
-        if let (true, Some(position), Some((floor, before))) = (bound, position, floor) {
-            if position < floor {
-                let before = brief(&history.operations[before]);
-                return Err(format!("{} at {}, after an end at {}: {before}", brief(operation), position.0, floor.0));
-            }
+        if let (true, Some(position), Some((floor, before))) = (bound, position, floor)
+            && position < floor
+        {
+            let before = brief(&history.operations[before]);
+            return Err(format!("{} at {}, after an end at {}: {before}", brief(operation), position.0, floor.0));
         }
     }
     Ok(())

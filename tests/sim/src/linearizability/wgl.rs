@@ -234,10 +234,10 @@ fn without_unseen_value(action: &Action, seen: Option<&BTreeSet<&Value>>) -> Act
 /// Replaces the value of a put or update with a placeholder, unless the value is a number.
 fn plain(action: &Action) -> Action {
     let mut action = action.clone();
-    if let Action::Put { value, .. } | Action::Update { value, .. } = &mut action {
-        if number(value).is_none() {
-            *value = Value::from("\0 not seen by anybody");
-        }
+    if let Action::Put { value, .. } | Action::Update { value, .. } = &mut action
+        && number(value).is_none()
+    {
+        *value = Value::from("\0 not seen by anybody");
     }
     action
 }

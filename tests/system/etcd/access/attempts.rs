@@ -28,7 +28,7 @@ impl Caller<'_> {
     /// Makes a gRPC call, and returns its first reply.
     pub fn call(self, path: &str, request: &Message) -> Option<Message> {
         let path = if path.starts_with('/') { path.to_owned() } else { format!("/etcdserverpb.{path}") };
-        let token = Some(("token", self.token)).filter(|_| !self.token.is_empty());
+        let token = (!self.token.is_empty()).then_some(("token", self.token));
         let headers = [(":method", "POST"), (":scheme", "http"), (":path", &path), (":authority", "127.0.0.1")];
         let mut block = Vec::new();
         for (name, value) in headers.into_iter().chain([("content-type", "application/grpc")]).chain(token) {

@@ -90,9 +90,9 @@ pub fn suggest<'a>(error: &mut Error, whole: &Command, mut typed: impl Iterator<
     let meant = SYNONYMS.iter().find(|(_, words)| words.contains(&word.to_lowercase().as_str()));
     // Suggest only for the first word. After a command, as in `raftkv log list`, the word has a different meaning.
     let is_first = typed.find(|part| *part == word.as_str() || whole.find_subcommand(part).is_some());
-    if let (ErrorKind::InvalidSubcommand, Some((meant, _))) = (error.kind(), meant) {
-        if is_first.is_some_and(|part| part == word.as_str()) {
-            error.insert(ContextKind::SuggestedSubcommand, ContextValue::Strings(vec![(*meant).to_owned()]));
-        }
+    if let (ErrorKind::InvalidSubcommand, Some((meant, _))) = (error.kind(), meant)
+        && is_first.is_some_and(|part| part == word.as_str())
+    {
+        error.insert(ContextKind::SuggestedSubcommand, ContextValue::Strings(vec![(*meant).to_owned()]));
     }
 }

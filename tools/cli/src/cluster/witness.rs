@@ -169,10 +169,10 @@ impl Steps<'_> {
     }
 
     fn claim(&mut self) -> Result<ExitCode, Report> {
-        if let Ok(status) = self.source.client.status_of(&self.source.address) {
-            if let Some(log) = health::WaitingLog::of(&status) {
-                output::note(self.globals, &format!("node {}: {}", status.id, status::waiting_log(log)));
-            }
+        if let Ok(status) = self.source.client.status_of(&self.source.address)
+            && let Some(log) = health::WaitingLog::of(&status)
+        {
+            output::note(self.globals, &format!("node {}: {}", status.id, status::waiting_log(log)));
         }
         let deadline = Instant::now() + SETTLE_TIMEOUT;
         let mut before = self.ask_to_change(WitnessStep::Claim)?;

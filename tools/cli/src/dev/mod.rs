@@ -447,11 +447,11 @@ fn restart(arguments: &DevArgs, globals: &Globals, node: u32) -> Result<ExitCode
     let quorum = (0..state.nodes).filter(|node| state.running(*node).is_some()).count() > state.nodes as usize / 2;
     loop {
         let mut client = probe(globals, locked.dir(), vec![address.clone()])?;
-        if let Ok(status) = client.status_of(&address).or_else(|_| client.status_of(&socket(locked.dir(), node))) {
-            if status.leader.is_some() || !quorum || Instant::now() >= in_its_cluster {
-                let text = format!("node {node} is running again at {address}");
-                return done(globals, &text, json!({ "node": node, "address": address }));
-            }
+        if let Ok(status) = client.status_of(&address).or_else(|_| client.status_of(&socket(locked.dir(), node)))
+            && (status.leader.is_some() || !quorum || Instant::now() >= in_its_cluster)
+        {
+            let text = format!("node {node} is running again at {address}");
+            return done(globals, &text, json!({ "node": node, "address": address }));
         }
         if state.running(node).is_none() || Instant::now() >= deadline {
             let tail = process::log_tail(locked.dir(), node);

@@ -98,10 +98,10 @@ impl<'u, 'a> Planner<'u, 'a> {
         target.dated.iter().for_each(|dated| self.undo.view.note(&dated.to_string()));
         let overwritten_since = match &target.form {
             Form::Revisions(runs) => {
-                if let [(after, up_to)] = runs[..] {
-                    if after.next() == up_to {
-                        self.describe("revision", up_to)?;
-                    }
+                if let [(after, up_to)] = runs[..]
+                    && after.next() == up_to
+                {
+                    self.describe("revision", up_to)?;
                 }
                 self.revert(runs).map(|()| None)?
             }

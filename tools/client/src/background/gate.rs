@@ -151,10 +151,10 @@ impl Future for Enter<'_> {
             state.waiting.is_empty() && gate.fits(state.in_flight.plus(state.invited), bytes)
         };
         let arrived = || ticket.map_or_else(uptime, |ticket| ticket.arrived);
-        if ticket.is_some() || !has_turn {
-            if let Some((_, error)) = state.failure.as_ref().filter(|(time, _)| arrived() <= *time) {
-                return Poll::Ready(Err(error.clone()));
-            }
+        if (ticket.is_some() || !has_turn)
+            && let Some((_, error)) = state.failure.as_ref().filter(|(time, _)| arrived() <= *time)
+        {
+            return Poll::Ready(Err(error.clone()));
         }
         if has_turn {
             state.in_flight = state.in_flight.plus(Load::of(bytes));

@@ -114,10 +114,10 @@ impl Numbering {
         }
         let sequence = Sequence(session.first + session.ended.len() as u64);
         if sequence.0 > session.last_settleable() && spent.has_capacity_for(now, session) {
-            if session.ended.is_empty() {
-                if let Self::Open(session) = std::mem::replace(self, Self::Closed) {
-                    spent.add(now, session);
-                }
+            if session.ended.is_empty()
+                && let Self::Open(session) = std::mem::replace(self, Self::Closed)
+            {
+                spent.add(now, session);
             }
             return None;
         }
