@@ -15,12 +15,12 @@ use crate::harness::load::{Load, parse_export};
 use crate::harness::{Cluster, Killed, LONG, Setup, assert_refused, raftkv, succeeded, wait_until};
 use crate::members::{member, start_waiting};
 
-fn location(cluster: &Cluster) -> String {
+pub fn location(cluster: &Cluster) -> String {
     cluster.dir.join("archive").display().to_string()
 }
 
 /// Starts an archiver, and waits for its first base.
-fn start(cluster: &Cluster) -> Killed {
+pub fn start(cluster: &Cluster) -> Killed {
     let log = File::create(cluster.dir.join("archiver.log")).expect("a file");
     let mut command = cluster.client_command(&["archive", "run", &location(cluster), "--every=200ms"]);
     let archiver = Killed(command.stderr(log).spawn().expect("it starts"));

@@ -50,6 +50,8 @@ pub struct Queries {
     past: Box<dyn Past>,
     /// The present log time, if the past reaches up to it.
     now: Option<LogTime>,
+    /// That time as a key time, once a key with a TTL has needed it.
+    key_time: Option<LogTime>,
     /// The removals that were seen of keys in earlier differences. No state tells since when a key is missing.
     removals: BTreeSet<(Vec<u8>, Index)>,
 }
@@ -101,7 +103,7 @@ impl Queries {
     }
 
     pub(crate) fn new(past: impl Past + 'static, now: Option<LogTime>) -> Self {
-        Queries { past: Box::new(past), now, removals: BTreeSet::new() }
+        Queries { past: Box::new(past), now, key_time: None, removals: BTreeSet::new() }
     }
 
     /// Like [`Past::window`], with a note if a gap after `after` is skipped.
@@ -166,21 +168,33 @@ impl Queries {
             .enumerate()
             .flat_map(|(position, span)| [(span.after, position, false), (span.up_to, position, true)]);
         for (revision, position, is_after) in BTreeSet::from_iter(sides) {
-            let now = self.now;
             self.past.state(revision, &mut |state, log_time, downtime_ms| {
+                let key_time = log_time.with_downtime(downtime_ms);
                 for KeyDifference { key, before, after, .. } in found[position].values_mut() {
                     let side = if is_after { after } else { before };
-                    side.value = state.found(key).map(|found| {
-                        (
-                            owned(found.versioned),
-                            reported(found.ends, now.unwrap_or(log_time).with_downtime(downtime_ms)),
-                        )
-                    });
+                    side.value = state.found(key).map(|found| (owned(found.versioned), reported(found.ends, key_time)));
                     side.since = side.value.as_ref().map_or(side.since, |(entry, _)| entry.revision);
                 }
             })?;
         }
+        let sides = found.iter_mut().flat_map(BTreeMap::values_mut).flat_map(|it| [&mut it.before, &mut it.after]);
+        for (_, expiry) in sides.filter_map(|side| side.value.as_mut()) {
+            if matches!(expiry.ends, Expiry::At(_))
+                && let Some(now) = self.present_key_time()?
+            {
+                *expiry = expiry_at(expiry.ends, now);
+            }
+        }
         Ok(())
+    }
+
+    /// The present key time, if the past reaches up to it. Only the last state has the downtime of all outages (C-366).
+    fn present_key_time(&mut self) -> Result<Option<LogTime>, Error> {
+        if let (Some(now), None) = (self.now, self.key_time) {
+            let last = self.past.extent().1;
+            self.past.state(last, &mut |_, _, downtime_ms| self.key_time = Some(now.with_downtime(downtime_ms)))?;
+        }
+        Ok(self.key_time)
     }
 }
 

@@ -70,6 +70,24 @@ fn killed_nodes_count_the_outage_that_a_majority_has_measured_c366() {
 }
 
 #[test]
+fn an_undo_from_an_archive_revives_no_key_that_an_outage_has_expired_c366() {
+    let mut cluster = with_two_keys("redis-outage-undo", 1);
+    let archiver = crate::archive::start(&cluster);
+    Resp::connect(cluster.ports.redis(0)).check("DEL token session", ":2");
+    let removal = cluster.applied();
+    Resp::connect(cluster.ports.redis(0)).check("SET other 1 EX 9000", "+OK");
+    cluster.stop(0, TIMEOUT);
+    let mut redis = start_after(&mut cluster, &[1]);
+    redis.check("EXISTS other", ":1");
+    let archive = crate::archive::location(&cluster);
+    let plan = format!("{archive}.plan");
+    cluster.cli(&["undo", &removal.to_string(), "--leased", "--backup", &archive, "--yes", "--plan", &plan]);
+    redis.check("EXISTS token", ":0");
+    assert_ttl(&mut redis, "session", 5_400);
+    drop(archiver);
+}
+
+#[test]
 fn a_restore_counts_from_the_time_of_the_backup_c366() {
     let mut cluster = with_two_keys("redis-outage-restore", 1);
     let (backup, before) = (cluster.dir.join("backup").display().to_string(), record(&cluster, 0));
