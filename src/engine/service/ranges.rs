@@ -53,13 +53,14 @@ pub(super) struct PendingScan {
     ends_at_limit: bool,
     keys_only: bool,
     count_only: bool,
-    /// The log time from which times to live are counted, if the scan asks for them.
-    key_time: Option<LogTime>,
+    with_expiry: bool,
 }
 
 /// A page that is being filled.
 #[derive(Default)]
 struct PageBuilder<'a> {
+    /// The time from which times to live are counted, if the scan asks for them.
+    key_time: Option<LogTime>,
     items: Vec<Item<'a>>,
     expiries: Vec<(u32, KeyExpiry)>,
     count: u64,
@@ -98,7 +99,8 @@ impl Service {
                 return true;
             }
         };
-        let mut built = PageBuilder::default();
+        let key_time = scan.with_expiry.then(|| self.published.key_time(self.now));
+        let mut built = PageBuilder { key_time, ..PageBuilder::default() };
         let Walked { resume, visited } =
             walk(range, limits::PAGE_VISITED_KEYS_MAX, |item, ends| built.add(scan, item, ends));
         self.scans.visited += visited;
@@ -124,7 +126,7 @@ impl PendingScan {
     pub(super) fn new(
         scan: &Scan<'_>,
         revision: Option<Index>,
-        key_time: Option<LogTime>,
+        with_expiry: bool,
         ends_at_limit: bool,
         mut keep: impl FnMut(&[u8]) -> Bytes,
     ) -> PendingScan {
@@ -138,7 +140,7 @@ impl PendingScan {
             ends_at_limit,
             keys_only,
             count_only,
-            key_time,
+            with_expiry,
         }
     }
 }
@@ -165,7 +167,7 @@ impl<'a> PageBuilder<'a> {
         if self.bytes > limits::PAGE_BYTES_MAX && self.count > 0 {
             return false;
         }
-        if let Some(key_time) = scan.key_time.filter(|_| ends != Expiry::Never) {
+        if let Some(key_time) = self.key_time.filter(|_| ends != Expiry::Never) {
             self.expiries.push((self.items.len() as u32, expiry_at(ends, key_time)));
             self.bytes += size_of::<(u32, KeyExpiry)>();
         }
@@ -185,7 +187,7 @@ mod tests {
     fn fill(limit: u32, count_only: bool, keys: u64, value: &[u8]) -> (u64, usize) {
         let scan = Scan { view: None, from: b"", to: b"", limit, keys_only: false, count_only };
         let (scan, mut page) =
-            (PendingScan::new(&scan, None, None, false, Bytes::copy_from_slice), PageBuilder::default());
+            (PendingScan::new(&scan, None, false, false, Bytes::copy_from_slice), PageBuilder::default());
         let versioned = Versioned { value, revision: Index(1), create_revision: Index(1), version: 1 };
         let accepted = (0..keys).take_while(|_| page.add(&scan, Item { key: b"k", versioned }, Expiry::Never)).count();
         assert_eq!(accepted as u64, page.count);

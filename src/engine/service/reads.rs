@@ -266,8 +266,7 @@ impl Service {
             Query::Expiry(key) => checks::check_key(key).map(|()| ReadKind::Expiry(self.keys.keep(key)))?,
             Query::Scan { scan, with_expiry, revision, ends_at_limit } => {
                 checks::check_range(scan.from, scan.to)?;
-                let key_time = with_expiry.then(|| self.published.key_time(self.now));
-                ReadKind::Scan(Box::new(PendingScan::new(&scan, revision, key_time, ends_at_limit, |key| {
+                ReadKind::Scan(Box::new(PendingScan::new(&scan, revision, with_expiry, ends_at_limit, |key| {
                     self.keys.keep(key)
                 })))
             }

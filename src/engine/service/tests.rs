@@ -28,6 +28,7 @@ struct Rig {
 enum Seen {
     Value(Vec<u8>),
     Page { view: Option<ViewId>, values: Vec<Vec<u8>>, resume: Vec<u8>, revision: u64 },
+    TimesLeft(Vec<u64>),
     Events,
     Refused(Reason),
 }
@@ -133,6 +134,9 @@ impl Rig {
 fn summary(response: Response<'_>) -> Seen {
     match response {
         Response::Value { found: Some(found), .. } => Seen::Value(found.value.to_vec()),
+        Response::Page { expiries, .. } if !expiries.is_empty() => {
+            Seen::TimesLeft(expiries.iter().map(|(_, expiry)| expiry.left_ms).collect())
+        }
         Response::Page { page, revision, .. } => {
             let values = page.items.iter().map(|item| item.versioned.value.to_vec()).collect();
             Seen::Page { view: page.view, values, resume: page.resume.to_vec(), revision: revision.0 }
@@ -308,4 +312,22 @@ fn a_postponed_read_is_answered_when_its_connection_has_capacity() {
     rig.service.due.extend(postponed);
     rig.answer(true);
     assert_eq!(rig.responses(0), [(1, old())]);
+}
+
+#[test]
+fn a_scan_counts_ttls_from_when_it_is_answered_c366() {
+    use protocol::command::Operation;
+    use protocol::transaction::{Step, TransactionBuilder, Ttl};
+
+    let mut rig = Rig::new();
+    let mut builder = TransactionBuilder::default();
+    assert!(builder.then(Step::change(Operation::Put { key: b"t", value: b"v" }).with_ttl(Ttl::For(1_000))));
+    rig.store.apply(Index(4), &Command::Transaction(builder.transaction()));
+    rig.store.publish(Index(4));
+    let scan = Scan { view: None, from: b"t", to: b"", limit: 0, keys_only: false, count_only: false };
+    rig.read(100, Query::Scan { scan, with_expiry: true, revision: None, ends_at_limit: false });
+    let token = rig.end_turn();
+    rig.service.set_time(Time(0) + Span::millis(400));
+    rig.permit(token, true);
+    assert_eq!(rig.responses(0), [(100, Seen::TimesLeft(vec![600]))]);
 }

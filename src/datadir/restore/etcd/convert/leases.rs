@@ -16,7 +16,7 @@ use crate::restore::etcd::bolt::Bucket;
 const TTL_BITS: u32 = 12;
 
 pub(super) struct Leases {
-    /// The log time of the backup.
+    /// The key time of the backup.
     key_time: LogTime,
     /// The time to live in seconds of each of etcd's leases, by its id.
     seconds: BTreeMap<u64, u64>,
