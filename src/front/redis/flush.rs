@@ -39,11 +39,8 @@ enum Stage {
     Rest,
 }
 
-pub(super) fn flushdb(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Done {
-    flush(call, arguments, &databases::ranges(call.client.choices.database).own)
-}
-
-fn flush(call: &mut Call<'_, '_>, mut arguments: Arguments<'_>, ranges: &[KeyRange]) -> Done {
+pub(super) fn flushdb(call: &mut Call<'_, '_>, mut arguments: Arguments<'_>) -> Done {
+    let ranges = &databases::ranges(call.client.choices.database).own;
     if arguments.len() > 1 || !arguments.all(|word| matches!(Keyword::of(word).bytes(), b"sync" | b"async")) {
         return Err(errors::SYNTAX);
     }

@@ -250,7 +250,7 @@ impl Appender<'_> {
         let expects_member = lacks_member && is_gathering;
         let expects_answer = survey.answers.values().any(Option::is_none);
         if !may_have_level && !(may_wait && expects_member) {
-            Decision::Leave(Some("counting it needs feature level 11, for which all members must run version 0.10.0"))
+            Decision::Leave(Some("counting it needs feature level 11, for which all members must be up and upgraded"))
         } else if may_wait && may_have_level && ms >= OUTAGE_MS_MIN {
             Decision::Count { ms: ms - MARGIN_MS }
         } else if may_wait && (expects_member || expects_answer) {

@@ -20,7 +20,7 @@ pub struct FirstWrites {
 
 /// The first key of a stretch, and the position of the first write that covers it. A later write of the same keys can
 /// only be a removal that finds nothing. A stretch reaches up to the next one, because for keys that no write covers,
-/// the position makes no difference.
+/// the position decides only whether a key that this entry expires is still listed (C-50).
 type Stretch = (Box<[u8]>, usize);
 
 /// The state at a revision, or at a point inside of the transaction that made it.
