@@ -117,7 +117,7 @@ impl Local {
             Request::Read { io_loop, token, .. } => {
                 complete(io_loop, Completion::Read { token, result: Err((Reason::Forming, None)) })
             }
-            Request::OpenView { io_loop, token } => {
+            Request::OpenView { io_loop, token } | Request::AwaitView { io_loop, token, .. } => {
                 complete(io_loop, Completion::View { token, result: Err((Reason::Forming, None)) })
             }
             Request::TakeSnapshot { reply_to, .. } => {

@@ -408,7 +408,7 @@ impl Service {
         self.return_credit(connection);
     }
 
-    pub(super) fn open_view_for(&mut self, read: Read) {
+    fn open_view_for(&mut self, read: Read) {
         let token = self.next_token();
         self.batch.requests.push(Request::OpenView { io_loop: self.io_loop, token });
         self.reads.views.insert(token, read);

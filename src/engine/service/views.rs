@@ -30,7 +30,9 @@ impl Service {
         assert!(self.lent_views.iter().all(|lent| lent.connection != connection.id), "a connection has one view");
         self.lent_views.push(LentView { connection: connection.id, view: None });
         let read = self.begin_read(connection, call, ReadKind::Permit);
-        self.open_view_for(read);
+        let token = self.next_token();
+        self.batch.requests.push(Request::AwaitView { io_loop: self.io_loop, token, deadline: read.deadline });
+        self.reads.views.insert(token, read);
     }
 
     /// The state at the connection's view, unless it has none or the store has closed it.

@@ -488,6 +488,10 @@ impl Client {
         let waited = self.waits();
         match response {
             Response::Permit => (self.permit, self.has_large_write) = (Permit::Granted, false),
+            // A listing has got no view. It still has its permit, and the rest of the pipeline needs no view.
+            Response::Refused(refusal) if self.walk.is_some() && refusal.reason() == Reason::Overload => {
+                self.permit = Permit::Granted;
+            }
             Response::Refused(refusal) => self.refuse(refusal.reason()),
             Response::Login(result) => self.login = access::Login::Ended(result.map_err(|refusal| refusal.reason())),
             Response::Forwarded(result) => {

@@ -76,7 +76,9 @@ impl Walk {
         }
         service.release_view(connection);
         if self.views == redis::VIEWS_PER_WALK_MAX {
-            return Err(Halt::Unavailable("the keys change too fast to be read at one revision (SCAN needs none)"));
+            return Err(Halt::Unavailable(
+                "the keys change too fast, or too many scans run, to read them at one revision (SCAN needs none)",
+            ));
         }
         let Walk { from, to, prefix_len, views, .. } = self;
         let walk =

@@ -125,6 +125,36 @@ fn many_listings_take_turns_with_few_views_and_a_closed_connection_keeps_none_c7
 }
 
 #[test]
+fn a_listing_waits_for_a_view_and_fails_alone_if_none_comes_c70() {
+    let mut cluster = MemoryCluster::new(1);
+    let writer = fill(&mut cluster, 0, 0, THOUSANDS);
+    ask(&mut cluster, writer, &["SET a job"]);
+    let mut rename = renamer(writer);
+    let reader = cluster.connect(0, REDIS);
+    for _ in 0..kv::limits::VIEWS_MAX {
+        let open = engine::replica::Request::OpenView { io_loop: 0, token: u64::MAX };
+        cluster.nodes[0].replica.step(cluster.now, Input::Request(open));
+    }
+    let mut run = |cluster: &mut MemoryCluster, step: Span| {
+        cluster.send(reader, &packet(&["KEYS ?", "GET k0.0"]));
+        let mut answers = Vec::new();
+        while answers.len() < 2 {
+            rename(cluster);
+            cluster.now += step;
+            cluster.nodes[0].replica.step(cluster.now, Input::Tick);
+            cluster.run_once();
+            answers.extend(replies(&cluster.receive(reader)));
+        }
+        answers.join("; ")
+    };
+    let start = cluster.now;
+    assert_replies(&run(&mut cluster, Span::millis(100)), "-...; v");
+    // The other views expire while the next listing waits.
+    cluster.now = start + Span::millis(VIEW_IDLE_MS - 500);
+    assert_replies(&run(&mut cluster, Span::millis(10)), "[...; v");
+}
+
+#[test]
 fn a_listing_that_loses_its_view_begins_again_a_few_times_c70() {
     let mut cluster = MemoryCluster::new(1);
     let writer = fill(&mut cluster, 0, 0, THOUSANDS);

@@ -58,6 +58,8 @@ pub enum Request {
         /// The permit covers no read, but the progress reports of watches (C-45).
         is_for_watches: bool,
     },
+    /// Like [`Request::OpenView`], but waits until `deadline` while the views are scarce.
+    AwaitView { io_loop: u16, token: u64, deadline: Time },
     /// Opens a view for a paged scan immediately. The scan already has its read permit, or needs none.
     OpenView {
         io_loop: u16,

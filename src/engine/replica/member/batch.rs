@@ -133,6 +133,9 @@ impl Member {
 
     fn ask_reads(&mut self, now: Time, local: &mut Local) {
         self.reads.ask(now, &mut self.raft);
+        if self.views.serve_waiting(now, &mut local.store, &local.settings, &mut local.effects) {
+            local.chores.note_change();
+        }
         let mut appender = local.rules.appender(&mut self.raft, &local.store, &local.formation);
         local.lease.renew(&mut appender, &local.published);
     }

@@ -154,6 +154,7 @@ impl Member {
                 let result = self.views.open(now, &mut local.store, &local.settings);
                 local.effects.completions.push((io_loop, Completion::View { token, result }));
             }
+            Request::AwaitView { io_loop, token, deadline } => self.views.enqueue(io_loop, token, deadline),
             Request::TouchView { view } => self.views.touched(now, view),
             Request::CloseView { view } => self.views.close(view, &mut local.store),
             Request::TakeSnapshot { reply_to, deadline } => {

@@ -1,5 +1,7 @@
 //! Idle timeouts of the read views that clients have open for paged scans (C-21). The state machine pins the data; this
-//! module only tracks the time.
+//! module only tracks the time, and the requests that wait for a view.
+
+use std::collections::VecDeque;
 
 use base::time::{Span, Time};
 use kv::Store;
@@ -9,12 +11,27 @@ use protocol::reply::Reason;
 use protocol::request::ViewId;
 
 use crate::limits::VIEW_IDLE_MS;
-use crate::replica::Settings;
+use crate::replica::{Completion, Effects, Settings};
+
+/// Requests that can wait leave the other views to those that cannot.
+const OPEN_FOR_WAITING_MAX: usize = VIEWS_MAX - 4;
+/// The store frees a closed view once its readers have left, and no input tells of that.
+const RETRY_INTERVAL: Span = Span::millis(10);
 
 /// The open views; at most [`VIEWS_MAX`].
 #[derive(Debug, Default)]
 pub struct Views {
     open: Vec<(ViewId, Time)>,
+    /// The requests that wait, oldest first. Each holds a credit (C-26).
+    waiting: VecDeque<Waiting>,
+    last_attempt: Time,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Waiting {
+    io_loop: u16,
+    token: u64,
+    deadline: Time,
 }
 
 impl Views {
@@ -54,7 +71,32 @@ impl Views {
     }
 
     pub fn next_deadline(&self) -> Time {
-        self.open.iter().map(|(_, expiry)| *expiry).min().unwrap_or(Time::NEVER)
+        let retry = self.waiting.front().map_or(Time::NEVER, |_| self.last_attempt + RETRY_INTERVAL);
+        self.open.iter().map(|(_, expiry)| *expiry).fold(retry, Time::min)
+    }
+
+    pub fn enqueue(&mut self, io_loop: u16, token: u64, deadline: Time) {
+        self.waiting.push_back(Waiting { io_loop, token, deadline });
+    }
+
+    /// Answers the waiting requests that get a view, or whose deadline has passed. Returns whether any were waiting.
+    #[inline]
+    pub fn serve_waiting(&mut self, now: Time, store: &mut Store, settings: &Settings, effects: &mut Effects) -> bool {
+        if self.waiting.is_empty() {
+            return false;
+        }
+        self.last_attempt = now;
+        self.keep(|open| store.view_is_open(open));
+        while let Some(&Waiting { io_loop, token, deadline }) = self.waiting.front() {
+            let is_scarce = self.open.len() >= OPEN_FOR_WAITING_MAX;
+            let result = if is_scarce { Err((Reason::Overload, None)) } else { self.open(now, store, settings) };
+            if result.is_err() && now < deadline {
+                break;
+            }
+            self.waiting.pop_front();
+            effects.completions.push((io_loop, Completion::View { token, result }));
+        }
+        true
     }
 
     /// Opens a view of the published state, which is at or after the index of every read permit delivered so far.
