@@ -50,6 +50,9 @@ pub struct Downtime {
     replayed: EntryId,
     /// The estimate when this process last applied an entry with the time. It runs on without the wall clock.
     sample: Option<(Time, Estimate)>,
+    /// Until when this process has known a leader, with no outage since the sample. The log also lacks the time for which
+    /// a failed leader was idle, which alone is no reason to count.
+    led_until: Time,
     stored: Option<ClockRecord>,
     last_connection: Time,
     survey: Option<Survey>,
@@ -73,6 +76,13 @@ enum Decision {
     },
     /// The outage stays uncounted, for this reason if that makes any key late.
     Leave(Option<&'static str>),
+}
+
+impl Downtime {
+    /// Whether the process has started, or has long been without a leader, since the last entry with the time.
+    fn was_interrupted(&self, now: Time) -> bool {
+        self.sample.is_none() || now.since(self.led_until).as_millis() >= OUTAGE_MS_MIN
+    }
 }
 
 impl LogRules {
@@ -139,6 +149,10 @@ impl Appender<'_> {
         let logged = clock.take_logged().filter(|(id, _)| id.term == self.raft.term() && *id > downtime.replayed);
         if let Some(((_, log_time), logged_offset)) = logged.zip(clock.offset()) {
             downtime.sample = Some((now, Estimate { key_time: self.store.key_time(log_time), logged_offset }));
+            downtime.led_until = now;
+        }
+        if self.raft.leader().is_some() && !downtime.was_interrupted(now) {
+            downtime.led_until = now;
         }
         let (true, Some((taken, sample))) = (downtime.is_counted, downtime.sample) else { return };
         let Estimate { key_time, logged_offset } = aged(sample, now.since(taken));
@@ -175,7 +189,7 @@ impl Appender<'_> {
     /// Leader only: how far this node's estimate is ahead of the key time, if that is an outage.
     fn own_outage_ms(&self, now: Time) -> Option<u64> {
         let key_time = self.store.key_time(self.raft.log_time(now)?);
-        if self.raft.is_frozen() || self.has_time_entry_in_flight() {
+        if !self.rules.downtime.was_interrupted(now) || self.raft.is_frozen() || self.has_time_entry_in_flight() {
             return None;
         }
         let ms = self.rules.estimate(now)?.key_time.0.saturating_sub(key_time.0);
@@ -200,7 +214,10 @@ impl Appender<'_> {
                 self.rules.downtime.raised_at = id;
                 self.rules.expiry.note_appended(id);
                 self.append_time_entry(now);
-                effects.notices.push(format!("the TTLs of keys count an outage of {} s", (ms + MARGIN_MS) / 1_000));
+                effects.notices.push(format!(
+                    "after an outage, the TTLs of keys count {} s since the last entry",
+                    (ms + MARGIN_MS) / 1_000
+                ));
             }
             Decision::Leave(reason) => {
                 let is_logged = self.append_time_entry_at_once(now);

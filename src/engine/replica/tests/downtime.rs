@@ -136,3 +136,18 @@ fn once_the_level_is_reached_a_majority_suffices_and_0_9_0_is_refused_c366() {
     let refusal = rig.replicas[leader].admit(&of_0_9_0).expect_err("it cannot read the log").to_string();
     assert!(refusal.contains("feature level 11") && refusal.contains("Upgrade node 1"), "{refusal}");
 }
+
+#[test]
+fn the_idle_time_before_a_failover_is_no_outage_c366() {
+    let mut rig = Rig::unformed(3);
+    rig.replicas.iter_mut().for_each(Replica::count_outages);
+    rig.lead();
+    rig.write_lasting(b"short", 3_600_000);
+    rig.wait(Span::secs(30));
+    rig.cut.insert(0);
+    rig.wait(Span::secs(2));
+    rig.cut.clear();
+    assert_ne!(rig.recover(), 0);
+    rig.assert_uncounted();
+    assert!(!rig.warnings.iter().any(|text| text.contains("outage")), "{:?}", rig.warnings);
+}
