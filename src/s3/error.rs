@@ -49,14 +49,8 @@ pub(crate) fn quoted(text: &str) -> String {
     format!("{:.QUOTE_CHARS_MAX$}", text.trim_end())
 }
 
-/// Whether a character could break a line, or change how a terminal shows it.
-pub(crate) fn is_unprintable(letter: char) -> bool {
-    // Rust escapes a combining mark only at the start of a string.
-    letter.is_control() || !letter.is_ascii() && format!("a{letter}").escape_debug().count() > 2
-}
-
 fn printable(text: &str) -> String {
-    text.replace(is_unprintable, " ")
+    text.replace(notation::is_unprintable, " ")
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use reqsign_aws_v4::Credential;
 use ureq::http::{Response, Uri};
 
 use super::{key_file, locate, location};
-use crate::error::{Kind, is_unprintable, quoted};
+use crate::error::{Kind, quoted};
 use crate::files::sections;
 use crate::http::uses_proxy;
 use crate::place::{Call, plain_url};
@@ -129,7 +129,7 @@ fn covers(range: &str, host: &str) -> Option<bool> {
 }
 
 fn assert_is_one_line(error: &Error) {
-    assert!(!format!("{error}{}", error.brief()).contains(is_unprintable), "{error:?}");
+    assert!(!format!("{error}{}", error.brief()).contains(notation::is_unprintable), "{error:?}");
 }
 
 #[cfg(test)]

@@ -3,7 +3,6 @@
 use protocol::pair::Witness;
 use reqsign_core::Context;
 
-use crate::error::is_unprintable;
 use crate::host::context;
 use crate::place::{Place, plain_url, split};
 use crate::profile::{Profile, aws_endpoint, bucket_url};
@@ -50,7 +49,7 @@ pub(super) fn place_of(witness: &Witness) -> Result<Place, Error> {
              choose a shorter prefix"
         )));
     }
-    if parts.iter().any(|part| part.contains(is_unprintable)) {
+    if parts.iter().any(|part| part.contains(notation::is_unprintable)) {
         return Err(Error::usage("the witness's endpoint, region or location has a control character; remove it"));
     }
     if split(&format!("{bucket}/{prefix}"))?.0 != bucket {
