@@ -151,6 +151,8 @@ fn open_cluster(name: &str) {
     if has_backup {
         cluster.ok(&["snapshot", "restore", &backup, "--id=0", "--data", &data, "--peers", &cluster.peers()]);
     }
+    // The TTLs would otherwise count the time since the recording (C-366).
+    cluster.set_flags(&["--cluster-level=hold"]);
     start_with_ports(&mut cluster, 0, &expected);
     cluster.wait_caught_up();
     if !has_backup {
