@@ -137,6 +137,8 @@ mod switch {
         StaleAppendTruncates, "stale-append-truncates", "a stale AppendEntries truncates newer entries (T-35)";
         // reads
         ReadWithoutRound, "read-without-round", "a leader serves a read without confirming its leadership (C-18)";
+        AnyRequestIsEcho, "any-request-is-echo", "the request of a learner or a lost disk for a read index confirms itself (C-18)";
+        RequestEchoesRound, "request-echoes-round", "a request for a read index also confirms the reads of others (C-18)";
         ReadBeforeApplied, "read-before-applied", "a read is served before the entries up to its read index are applied (C-18)";
         // clients
         DefiniteAtDeadline, "definite-at-deadline", "a write that times out is answered \"not executed\" although it is already in the log (C-23)";

@@ -493,7 +493,13 @@ impl Raft {
         let quorum_lost = self.quorum_lost_at(leader);
         let notice = leader.peers.iter().map(|peer| peer.commit_notice_at).min().unwrap_or(Time::NEVER);
         let transfer = leader.transfer.map_or(Time::NEVER, |transfer| transfer.until);
-        leader.heartbeat_at.min(notice).min(quorum_lost).min(transfer).min(leader.read_lease.next_check)
+        leader
+            .heartbeat_at
+            .min(leader.broadcast_at)
+            .min(notice)
+            .min(quorum_lost)
+            .min(transfer)
+            .min(leader.read_lease.next_check)
     }
 
     /// Whether this leader has committed an entry of its term. Reads and membership changes wait for that (C-18, C-29).

@@ -263,7 +263,7 @@ pub struct Raft {
     stalls: Stalls,
     succession: Succession,
     /// The id of the latest ReadIndex request. Such an id is called a *context* (T-69).
-    context: u64,
+    last_context: u64,
     /// Queue time and sync time of the last append that stored anything, in microseconds.
     disk_us: (u32, u32),
     campaigns: u64,
@@ -344,6 +344,10 @@ pub struct Leader {
     round: Round,
     /// The last round that was started by the heartbeat timer.
     heartbeat_round: Round,
+    /// The last round that goes to every follower. Later ones go to those that [are asked](Progress::is_asked).
+    broadcast_round: Round,
+    /// When the current round goes to every follower, unless it is confirmed before.
+    broadcast_at: Time,
     /// The newest round that a majority had confirmed when the last heartbeat was sent.
     confirmed_round: Round,
     heartbeat_at: Time,
@@ -397,6 +401,8 @@ impl Leader {
             peers: Vec::new(),
             round: Round(0),
             heartbeat_round: Round(0),
+            broadcast_round: Round(0),
+            broadcast_at: Time::NEVER,
             confirmed_round: Round(0),
             heartbeat_at: now,
             term_start: last.next(),
@@ -440,7 +446,7 @@ impl Raft {
     pub fn new(now: Time, settings: Settings, recovered: Recovered) -> Self {
         assert!(settings.tuning.heartbeat < settings.tuning.election_timeout_min, "heartbeats come before elections");
         let mut random = Random::new(settings.seed ^ u64::from(settings.id.0) << 32);
-        let (context, applied, durable_hard_state) = (random.next(), recovered.applied, recovered.hard_state);
+        let (last_context, applied, durable_hard_state) = (random.next(), recovered.applied, recovered.hard_state);
         let short_copy = ShortCopy::new(recovered.mark, recovered.last.id);
         let hard_state = raised(durable_hard_state, recovered.last.id.term, settings.id);
         let hard_state = short_copy.as_ref().map_or(hard_state, |copy| copy.raise(hard_state, settings.id));
@@ -481,7 +487,7 @@ impl Raft {
             digests: Digests::default(),
             stalls: Stalls::default(),
             succession: Succession::default(),
-            context,
+            last_context,
             disk_us: (0, 0),
             campaigns: 0,
             refusal,
@@ -806,7 +812,7 @@ impl Raft {
             Message::AppendEntries(append) => self.append_entries(now, from, append),
             Message::InstallSnapshot(offer) => self.snapshot_offered(now, from, offer),
             Message::AppendReply(reply) => self.append_answered(now, from, reply),
-            Message::ReadIndex { context } => self.peer_asks_read_index(from, context),
+            Message::ReadIndex { context } => self.peer_asks_read_index(now, (from, incarnation), context),
             Message::ReadIndexReply { context, index } => self.read_index_answered(from, context, index),
         }
     }

@@ -16,6 +16,13 @@ pub const READ_LEASE_SPAN_MS: u64 = 60;
 /// one clock running 10 % fast and another 10 % slow.
 pub const READ_LEASE_RELIED_PERCENT: u64 = 80;
 
+// Reads.
+
+/// A round for reads goes to all followers if the fastest have not echoed it within this many of their round trips.
+pub const ASKED_ROUND_TRIPS: u64 = 3;
+/// The least time for that, in milliseconds. A busy machine delays a thread by about as much.
+pub const ASKED_WAIT_MS_MIN: u64 = 2;
+
 // Members and formation.
 
 /// Number of removed members whose disk ids the cluster remembers. If such a member reconnects, it is notified of its removal. A member

@@ -64,6 +64,10 @@ impl Pacing {
         sabotage!(NoPacing, self.unreceived_bytes >= self.allowance || self.is_draining, false)
     }
 
+    pub(super) fn round_trip(&self) -> Option<Span> {
+        self.round_trip
+    }
+
     /// Records that a heartbeat round has been sent.
     pub(super) fn time_round(&mut self, now: Time, round: Round) {
         if self.unreceived_bytes < PEER_BACKLOG_BYTES {

@@ -31,6 +31,8 @@ pub(super) struct Progress {
     pub(super) pacing: Pacing,
     /// The highest round that the follower has echoed.
     pub(super) echoed: Round,
+    /// The follower's echo was among those that confirmed the last read, so it gets the next round for reads at once.
+    pub(super) is_asked: bool,
     /// The time, on the leader's clock, until which the leader may rely on this follower's promise not to vote (read lease, C-14).
     pub(super) promised_until: Option<Time>,
     /// The highest round sent to the follower.
@@ -139,6 +141,7 @@ impl Progress {
             state: State::Probe { outstanding: None, sent_to: last },
             pacing: Pacing::new(),
             echoed: Round(0),
+            is_asked: false,
             promised_until: None,
             sent_round: Round(0),
             sent_commit: Index(0),
@@ -168,6 +171,13 @@ impl Progress {
             self.commit_notice_at = now + timeout;
         }
         self.lacks_commit(commit) && self.commit_notice_at <= now
+    }
+
+    /// Ends the wait for entries to carry `commit`, because a read at the follower waits for it.
+    pub(super) fn hasten_commit_notice(&mut self, now: Time, commit: Index) {
+        if self.lacks_commit(commit) {
+            self.commit_notice_at = now;
+        }
     }
 
     /// Stops the commit notice timer once the follower has been sent `commit`. Call this after sending. A notice that was due but not sent,

@@ -100,7 +100,7 @@ impl Raft {
         if progress.next.previous() < self.base_for(progress) && !matches!(progress.state, State::Snapshot { .. }) {
             self.need_snapshot(now, progress);
         }
-        let round_due = progress.sent_round < round;
+        let round_due = progress.sent_round < if progress.is_asked { round } else { leader.broadcast_round };
         let is_heartbeat_due = progress.sent_round < heartbeat_round;
         let is_paused = self.is_paused(progress) || self.withholds_entries();
         let notice_due = progress.commit_notice_due(now, self.commit, self.settings.tuning.commit_notice);
@@ -350,7 +350,7 @@ impl Raft {
         if news {
             self.commit_by_quorum();
         }
-        self.confirm_reads();
+        self.confirm_reads(now);
         self.digest_answered(now, from, &reply);
     }
 

@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use base::sabotage;
 use base::time::{Span, Time};
 use protocol::message::Message;
-use protocol::{Index, LogTime, NodeId, Round};
+use protocol::{Incarnation, Index, LogTime, NodeId, Round};
 
 use super::ready::{ReadRefused, ReadState};
 use super::{Follower, Leader, Raft, Role, quorum};
@@ -67,6 +67,23 @@ impl Reads {
     }
 }
 
+impl Leader {
+    /// Has the current round sent to every follower.
+    fn broadcast(&mut self) {
+        self.broadcast_round = self.round;
+        self.broadcast_at = Time::NEVER;
+    }
+
+    /// How long a round for reads may wait for the voters that are asked first, unless they are no majority. Each further
+    /// follower would cost two messages and a wake-up. Safety depends on none of this.
+    fn wait_for_asked(&self) -> Option<Span> {
+        let asked = || self.voters().filter(|peer| peer.is_asked);
+        let are_enough = 1 + asked().count() >= quorum::majority(1 + self.voters().count());
+        let round_trip = asked().filter_map(|peer| peer.pacing.round_trip()).max().unwrap_or(Span::ZERO);
+        are_enough.then(|| round_trip.times(limits::ASKED_ROUND_TRIPS).max(Span::millis(limits::ASKED_WAIT_MS_MIN)))
+    }
+}
+
 impl Raft {
     pub(super) fn read(&mut self, token: u64) {
         sabotage!(ReadWithoutRound: {
@@ -119,9 +136,23 @@ impl Raft {
         }
     }
 
-    /// Handles a follower's request for a read index.
-    pub(super) fn peer_asks_read_index(&mut self, from: NodeId, context: u64) {
+    /// Handles a follower's request for a read index, which is in this node's term.
+    ///
+    /// The request shows that its sender was in this term after its reads had arrived, which is all that an echo shows.
+    /// If the two nodes are a majority, those reads need no round. The request may be old, so it confirms no others.
+    pub(super) fn peer_asks_read_index(&mut self, now: Time, (from, disk): (NodeId, Incarnation), context: u64) {
+        let configuration = self.configuration();
+        let is_voter = sabotage!(AnyRequestIsEcho, configuration.is_voter(from) && self.counts(from, disk), true);
+        let is_confirmed = is_voter && quorum::majority(configuration.voters.len()) <= 2 && self.may_grant_reads();
         match &mut self.role {
+            Role::Leader(_) if is_confirmed => {
+                sabotage!(RequestEchoesRound: {
+                    while let Some((index, reader)) = self.next_confirmed(Round(u64::MAX)) {
+                        self.grant(now, reader, index);
+                    }
+                });
+                self.grant(now, Reader::Peer(from, context), self.commit);
+            }
             Role::Leader(leader) if !leader.reads.is_full() => leader.reads.arrived.push(Reader::Peer(from, context)),
             _ => self.send(from, Message::ReadIndexReply { context, index: None }),
         }
@@ -134,7 +165,7 @@ impl Raft {
         if follower.leader != Some(from) {
             return;
         }
-        let age = |context: u64| self.context.wrapping_sub(context);
+        let age = |context: u64| self.last_context.wrapping_sub(context);
         let answered = follower.forwarded.asked.extract_if(.., |asked| age(context) <= age(asked.first_context));
         let tokens: Vec<u64> = answered.flat_map(|asked| asked.tokens).collect();
         follower.forwarded.count -= tokens.len();
@@ -158,9 +189,16 @@ impl Raft {
         let next = Round(leader.round.0.checked_add(1).expect("rounds do not run out"));
         let lease_due = leader.read_lease.renew_if_due(now, next, span);
         if !heartbeat_due && !reads_due && !lease_due {
+            if now >= leader.broadcast_at {
+                leader.broadcast();
+            }
             return;
         }
         leader.round = next;
+        match leader.wait_for_asked() {
+            Some(wait) if !heartbeat_due && !lease_due => leader.broadcast_at = now + wait,
+            _ => leader.broadcast(),
+        }
         if heartbeat_due {
             // Any newly confirmed round counts, because a round trip may take longer than the heartbeat interval.
             let confirmed = quorum::committed_with(leader.round, leader.voters().map(|peer| peer.echoed));
@@ -179,18 +217,37 @@ impl Raft {
             let reads = &mut leader.reads;
             reads.waiting.extend(reads.arrived.drain(..).map(|reader| (leader.round, commit, reader)));
         }
-        self.confirm_reads();
+        self.confirm_reads(now);
     }
 
     /// Leader: answers the reads whose round a majority has echoed.
-    pub(super) fn confirm_reads(&mut self) {
+    pub(super) fn confirm_reads(&mut self, now: Time) {
         let Role::Leader(leader) = &mut self.role else { return };
+        let Some(&(oldest, ..)) = leader.reads.waiting.front() else { return };
         let confirmed = quorum::committed_with(leader.round, leader.voters().map(|peer| peer.echoed));
+        if oldest > confirmed {
+            return;
+        }
+        // This echo has completed the majority, so these voters are the fastest.
+        leader.peers.iter_mut().for_each(|peer| peer.is_asked = peer.votes && peer.echoed >= confirmed);
+        if confirmed == leader.round {
+            leader.broadcast_at = Time::NEVER;
+        }
         while let Some((index, reader)) = self.next_confirmed(confirmed) {
-            match reader {
-                Reader::Local(token) => self.reads_done.push(ReadState { token, result: Ok(index) }),
-                Reader::Peer(to, context) => self.send(to, Message::ReadIndexReply { context, index: Some(index) }),
+            self.grant(now, reader, index);
+        }
+    }
+
+    fn grant(&mut self, now: Time, reader: Reader, index: Index) {
+        match (reader, &mut self.role) {
+            (Reader::Local(token), _) => self.reads_done.push(ReadState { token, result: Ok(index) }),
+            (Reader::Peer(to, context), Role::Leader(leader)) => {
+                if let Some(progress) = leader.progress(to) {
+                    progress.hasten_commit_notice(now, index);
+                }
+                self.send(to, Message::ReadIndexReply { context, index: Some(index) });
             }
+            (Reader::Peer(..), _) => unreachable!("only a leader grants a read index"),
         }
     }
 
@@ -210,8 +267,8 @@ impl Raft {
         if forwarded.arrived.is_empty() && !is_overdue {
             return;
         }
-        self.context = self.context.wrapping_add(1);
-        let context = self.context;
+        self.last_context = self.last_context.wrapping_add(1);
+        let context = self.last_context;
         forwarded.requested = now;
         if !forwarded.arrived.is_empty() {
             let tokens = std::mem::take(&mut forwarded.arrived);

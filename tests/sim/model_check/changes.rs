@@ -30,7 +30,7 @@ fn three_and_one(model: &mut Model) -> World {
 }
 
 /// Node 3 is a learner, and all nodes have the whole log. No follower has received a message from the leader recently.
-fn learner(model: &mut Model) -> World {
+pub fn learner(model: &mut Model) -> World {
     let mut world = led(model, Topology::ThreeAndOne, &[0, 1, 2]);
     starts::change(model, &mut world, 0, Change::Admit(3));
     starts::replicate(model, &mut world, &[0, 1, 2, 3]);
@@ -49,7 +49,7 @@ fn half_removed(model: &mut Model) -> World {
 }
 
 /// Node 2 has lost its disk. Its new disk (disk 3) is an up-to-date learner, and its old disk has come back.
-fn replaced(model: &mut Model) -> World {
+pub fn replaced(model: &mut Model) -> World {
     let mut world = led(model, Topology::Replaced, &[0, 1]);
     starts::change(model, &mut world, 0, Change::Admit(3));
     starts::replicate(model, &mut world, &[0, 1, 3]);

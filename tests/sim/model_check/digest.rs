@@ -50,8 +50,9 @@ const LEFT_OUT: &[&str] = &[
     // The choice of a successor. In the model, any voter may be told to lead.
     "succession",
     "pauses",
-    // Reads are never requested.
+    // A request for a read index is repeated at any timeout, and the node counts its requests.
     "requested",
+    "last_context",
     // Read leases are never requested. They depend on durations, which the model does not represent.
     "read_lease",
     // Used only by the replica, to detect copied disks.
@@ -60,7 +61,6 @@ const LEFT_OUT: &[&str] = &[
     // Constant, or used only for reporting.
     "settings",
     "campaigns",
-    "context",
     "disk_us",
     "leader_commit",
     "needs_snapshot",

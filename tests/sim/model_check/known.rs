@@ -165,7 +165,7 @@ impl Interner {
     /// Interns a node state that was reached after `age` inputs, and returns its number.
     pub fn number_node(&mut self, node: Node, age: usize) -> u32 {
         let writes = node.writes();
-        let text = text(&(&node.raft, &writes, &node.disk));
+        let text = text(&(&node.raft, &writes, &node.disk, &node.reads));
         let sequences: Vec<u64> = writes.iter().map(|write| write.sequence.0).collect();
         let under = |names: &Names| {
             let reading = Reading { now: node.clock, writes: &sequences, names: *names };
@@ -248,6 +248,10 @@ impl Interner {
 }
 
 impl Known {
+    pub fn reads(&self) -> &super::node::Reads {
+        &self.node.reads
+    }
+
     pub fn raft(&self) -> &raft::Raft {
         &self.node.raft
     }
@@ -293,6 +297,7 @@ fn code(node_input: NodeInput) -> u32 {
         Step::Change(Change::Disarm) => 9,
         Step::EndWait => 10,
         Step::FindAlone { term, index } => 0x4000 + 0x100 * u32::from(term) + u32::from(index),
+        Step::Read(token) => 0x150 + u32::from(token),
         Step::Hold(epoch) => 0x140 + u32::from(epoch),
         Step::OtherEnds { term, index } => 0x1000 + 0x100 * u32::from(term) + u32::from(index),
         Step::Reconnect(peer) => 0x100 + u32::from(peer),

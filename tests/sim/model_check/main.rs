@@ -4,7 +4,7 @@
 //! proposals. Any message that was ever sent may be delivered, so loss, duplication and reordering are unbounded. In a crash, any prefix
 //! of the pending appends is written, and the node restarts from its durable state. After each event the checker verifies one leader per
 //! term, log matching, leader completeness, and that every committed entry is durable on a majority and never changes. [`changes`] adds
-//! membership changes, and [`pairs`] two voters with a witness.
+//! membership changes, [`pairs`] two voters with a witness, and [`reads`] linearizable reads.
 //!
 //! These reductions shrink the state space without losing any behaviour:
 //!
@@ -26,6 +26,7 @@ mod letters;
 mod members;
 mod node;
 mod pairs;
+mod reads;
 mod shorten;
 mod starts;
 mod world;
@@ -107,7 +108,7 @@ fn figure_8(model: &mut Model) -> World {
 }
 
 /// A budget that allows only message deliveries and write completions.
-const QUIET: Budget = Budget { timeouts: 0, heartbeats: 0, crashes: 0, reconnects: 0, changes: 0 };
+const QUIET: Budget = Budget { timeouts: 0, heartbeats: 0, crashes: 0, reconnects: 0, changes: 0, reads: 0 };
 
 #[test]
 fn a_first_election() {

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use base::time::{Span, Time};
 use protocol::format::HardState;
-use protocol::message::Envelope;
+use protocol::message::{Envelope, Message};
 use protocol::pair::Ticket;
 use protocol::{Entry, EntryId, EntryKind, Index, NodeId, Term};
 use raft::{
@@ -36,6 +36,8 @@ pub enum Step {
     /// The delay before announcing a new commit index has passed.
     Notice,
     Propose,
+    /// A read with this token arrives.
+    Read(u8),
     /// The leader receives a request for a membership change.
     Change(Change),
     /// The connection to a peer is lost and established again.
@@ -79,6 +81,18 @@ pub struct Node {
     pub log: Vec<Entry>,
     appends: VecDeque<Append>,
     pub disk: Disk,
+    pub reads: Reads,
+}
+
+/// The number of reads in a search.
+pub const READS_MAX: usize = 2;
+
+/// The reads of one process. Each process uses the same ids for its requests, so a search with two reads has no crash.
+#[derive(Clone, Debug, Default)]
+pub struct Reads {
+    /// The read index that each token has got.
+    pub granted: [Option<Index>; READS_MAX],
+    requests: usize,
 }
 
 /// A pending append that changes the disk, with the messages that are sent when it completes. If the appends directly after it change
@@ -104,7 +118,7 @@ impl Node {
     pub fn boot(setting: Setting, id: usize, clock: Time, disk: Disk) -> Self {
         let raft = Raft::new(clock, settings(setting, id), disk.recovered(setting.topology));
         let (log, appends) = (disk.log.clone(), VecDeque::new());
-        Self { setting, id, raft, clock, log, appends, disk }
+        Self { setting, id, raft, clock, log, appends, disk, reads: Reads::default() }
     }
 
     pub fn asks_for_votes(&self) -> bool {
@@ -155,6 +169,7 @@ impl Node {
             }
             Step::Heartbeat => self.step(HEARTBEAT, Input::Tick, sent),
             Step::Notice => self.step(NOTICE, Input::Tick, sent),
+            Step::Read(token) => self.step(Span::ZERO, Input::Read { token: token.into() }, sent),
             Step::Propose => {
                 let proposal = Proposal::own(EntryKind::Command, b"command".to_vec());
                 self.raft.propose(self.clock, proposal).map_err(|error| format!("{error:?}"))?;
@@ -243,6 +258,11 @@ impl Node {
                 replace(&mut self.log, &append.entries);
                 self.appends.push_back(append);
             }
+            for read in &ready.reads {
+                self.reads.granted[read.token as usize] = read.result.ok();
+            }
+            let is_request = |envelope: &&Envelope| matches!(envelope.message, Message::ReadIndex { .. });
+            self.reads.requests += ready.messages.iter().filter(is_request).count();
             sent.append(&mut ready.messages);
             let Some(last) = ready.committed.last() else { break };
             self.raft.applied(last.header.id.index);

@@ -32,7 +32,7 @@ fn unarmed(model: &mut Model) -> World {
 }
 
 /// Node 0 leads, and epoch 1 is armed on both nodes.
-fn armed(model: &mut Model) -> World {
+pub fn armed(model: &mut Model) -> World {
     let mut world = unarmed(model);
     commit(model, &mut world, 0, Change::Arm);
     world

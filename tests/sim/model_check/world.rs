@@ -12,7 +12,7 @@ use super::digest::{Digest, LONG, Names, OWN_NAMES, fold};
 use super::known::{Held, Interner, Known, Map, NodeInput, Outcome};
 use super::letters::{MessageId, MessageSet};
 use super::members::{DISKS_MAX, Topology};
-use super::node::{Disk, Node, Setting, Step};
+use super::node::{Disk, Node, READS_MAX, Setting, Step};
 
 /// An unlimited budget.
 pub const ANY: u8 = u8::MAX;
@@ -38,6 +38,7 @@ pub struct Budget {
     pub crashes: u8,
     pub reconnects: u8,
     pub changes: u8,
+    pub reads: u8,
 }
 
 /// A transition of the model.
@@ -94,6 +95,8 @@ struct History {
     reads_in_time: [bool; 2],
     /// The disk that was replaced by an older copy at the start.
     copy: Option<usize>,
+    /// The number of entries that were committed when each read arrived.
+    read_after: [usize; READS_MAX],
 }
 
 impl History {
@@ -293,6 +296,9 @@ impl Model {
         if node.leads && (node.log.len() as u64) < self.bounds.index {
             push(Step::Propose);
         }
+        if left.reads > 0 && (node.leads || node.follows) {
+            push(Step::Read(left.reads - 1));
+        }
         if left.reconnects > 0 {
             let peers = (0..self.known.topology.disks()).filter(|peer| *peer != id);
             peers.for_each(|peer| push(Step::Reconnect(peer as u8)));
@@ -325,11 +331,22 @@ impl Model {
             return Ok(false);
         }
         *after = *before;
+        // A request for a read index arrives at most once, because each copy could begin another round.
+        if let Event::Deliver(letter) = event
+            && matches!(self.known.letter(letter).envelope.message, Message::ReadIndex { .. })
+        {
+            after.network.retain(|other| other != letter);
+        }
         sent.iter().for_each(|letter| after.network.insert(letter));
         after.nodes[id] = node;
         after.left.spend(event);
         self.forget_letters(after);
         self.update_tickets(after, event);
+        if let Event::Step { step: Step::Read(token), .. } = event {
+            let mut history = self.history(after).clone();
+            history.read_after[usize::from(token)] = history.committed.len();
+            after.history = self.number_history(history);
+        }
         if !same {
             self.check(after, id)?;
         }
@@ -382,6 +399,7 @@ impl Model {
         self.check_logs(world, id)?;
         self.check_electable(world)?;
         self.check_commit(world, id, &mut history)?;
+        self.check_reads(world, id, &history)?;
         if self.known.topology.is_pair() {
             let raft = self.known.node(world.nodes[id]).raft();
             if let (Some(ticket), None) = (raft.ticket_to_announce(), history.copy) {
@@ -417,6 +435,16 @@ impl Model {
             if must_have && node.log.get(position) != Some(entry) {
                 let entry = self.known.entries[usize::from(*entry)].0;
                 return Err(format!("node {id} leads term {term} without the committed entry {entry:?}"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks that a read index covers all entries that were committed before its read arrived (C-18).
+    fn check_reads(&self, world: &World, id: usize, history: &History) -> Result<(), String> {
+        for (granted, committed) in self.known.node(world.nodes[id]).reads().granted.iter().zip(history.read_after) {
+            if let Some(index) = granted.filter(|index| (index.0 as usize) < committed) {
+                return Err(format!("node {id} has a stale read at {index}, after entry {committed} was committed"));
             }
         }
         Ok(())
@@ -519,7 +547,8 @@ impl Model {
             let entry = |id: EntryId| fold(id.term.0.into(), id.index.0.into());
             let times_alone = history.times_alone.map(|committed| committed.map_or(0, entry));
             let flags = history.notices.into_iter().chain(history.reads_in_time).map(Digest::from);
-            led.chain(committed).chain(tickets).chain(times_alone).chain(flags).chain([copy]).fold(9, fold)
+            let reads = history.read_after.map(|committed| committed as Digest);
+            led.chain(committed).chain(tickets).chain(times_alone).chain(flags).chain(reads).chain([copy]).fold(9, fold)
         };
         let own = under(&OWN_NAMES);
         if let Some(number) = self.histories_by_digest.get(&own) {
@@ -537,7 +566,8 @@ impl fmt::Display for Bounds {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { term, index, writes, left } = self;
         write!(f, "term {term}, index {index}, {writes} writes under way")?;
-        for (amount, what) in left.amounts().iter().zip(["timeouts", "heartbeats", "crashes", "reconnects", "changes"])
+        for (amount, what) in
+            left.amounts().iter().zip(["timeouts", "heartbeats", "crashes", "reconnects", "changes", "reads"])
         {
             match *amount {
                 ANY => write!(f, ", any {what}")?,
@@ -554,8 +584,8 @@ impl Budget {
         self.amounts().iter().zip(other.amounts()).all(|(own, other)| *own >= other)
     }
 
-    fn amounts(&self) -> [u8; 5] {
-        [self.timeouts, self.heartbeats, self.crashes, self.reconnects, self.changes]
+    fn amounts(&self) -> [u8; 6] {
+        [self.timeouts, self.heartbeats, self.crashes, self.reconnects, self.changes, self.reads]
     }
 
     fn spend(&mut self, event: Event) {
@@ -567,6 +597,7 @@ impl Budget {
                 Step::Heartbeat => &mut self.heartbeats,
                 Step::Reconnect(_) => &mut self.reconnects,
                 Step::Change(_) => &mut self.changes,
+                Step::Read(_) => &mut self.reads,
                 Step::Persist | Step::Notice | Step::Propose => return,
                 Step::Hold(_) | Step::Vouch | Step::OtherEnds { .. } => return,
                 Step::EndWait | Step::FindAlone { .. } => return,

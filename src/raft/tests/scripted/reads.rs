@@ -2,11 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use base::time::Span;
 use protocol::message::Message;
 use protocol::{EntryKind, Index, NodeId};
 
 use super::members::change;
-use super::net::Net;
+use super::net::{Net, message_input};
 use super::node::{ET, HB, Image, heartbeat, id, reply};
 
 fn ready_leader() -> Net {
@@ -268,4 +269,58 @@ fn a_read_is_confirmed_by_the_members_that_are_left_c28_t76() {
     change(&mut net, 0, &[0, 1, 2], &[]).expect("it leads");
     net.run(HB);
     assert_eq!(net.answer(0, token).expect("two of three").result, Ok(Index(1)));
+}
+
+/// With three voters, a follower's read takes one round trip. With five, its request is no majority.
+#[test]
+fn a_voters_request_confirms_itself_only_where_two_are_a_majority_c18() {
+    for (voters, is_answered) in [(3, true), (5, false)] {
+        let mut net = Net::lone_leader(voters, Image::default(), |_| {});
+        (1..voters).for_each(|puppet| net.send(puppet, 0, 1, reply(1, 1)));
+        let (local, before) = (net.read(0), round(&net, 1));
+        net.mail.clear();
+        net.send(1, 0, 1, Message::ReadIndex { context: 7 });
+        let answer = Message::ReadIndexReply { context: 7, index: Some(Index(1)) };
+        assert_eq!(net.mail(1).iter().any(|envelope| envelope.message == answer), is_answered);
+        assert_eq!((net.answer(0, local), round(&net, 1)), (None, before));
+    }
+}
+
+#[test]
+fn the_request_of_another_disk_confirms_nothing_c18() {
+    let mut net = ready_leader();
+    let raftkv_raft::Input::Message(mut envelope) = message_input(1, 0, 1, Message::ReadIndex { context: 7 }) else {
+        unreachable!("it is a message")
+    };
+    envelope.incarnation.0 += 1_000;
+    net.input(0, raftkv_raft::Input::Message(envelope));
+    assert!(!net.mail(1).iter().any(|envelope| matches!(envelope.message, Message::ReadIndexReply { .. })));
+}
+
+/// A follower that falls silent delays one read briefly, and the other follower is asked from then on.
+#[test]
+fn a_round_for_reads_goes_to_the_fastest_majority_first_c18() {
+    let mut net = ready_leader();
+    net.read(0);
+    net.send(2, 0, 1, reply(round(&net, 2), 1));
+    let token = net.read(0);
+    assert!(round(&net, 1) < round(&net, 2), "only node 2 is asked");
+    net.run(Span::millis(raftkv_raft::limits::ASKED_WAIT_MS_MIN));
+    assert_eq!(round(&net, 1), round(&net, 2));
+    net.send(1, 0, 1, reply(round(&net, 1), 1));
+    assert_eq!(net.answer(0, token).expect("confirmed").result, Ok(Index(1)));
+    net.read(0);
+    assert!(round(&net, 2) < round(&net, 1), "only node 1 is asked");
+}
+
+#[test]
+fn a_followers_read_does_not_wait_for_the_notice_of_a_commit_c18() {
+    let mut net = Net::led_tuned(3, |settings| settings.tuning.commit_notice = HB);
+    net.run(HB.times(2));
+    let id = net.propose(0, "x").expect("it leads");
+    net.settle();
+    assert!(net.commit(0) == id.index.0 && net.commit(1) < id.index.0);
+    let token = net.read(1);
+    net.settle();
+    assert_eq!((net.answer(1, token).expect("answered").result, net.commit(1)), (Ok(id.index), id.index.0));
 }
