@@ -10,7 +10,7 @@ mod output;
 mod page;
 
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use generator::load::workload::Kind;
@@ -39,6 +39,9 @@ pub(crate) struct Args {
     /// Measure raftkv through its etcd port, with the same gRPC client as etcd
     #[arg(long)]
     grpc: bool,
+    /// With --grpc: send the requests to a follower instead of the leader
+    #[arg(long, requires = "grpc")]
+    follower: bool,
     #[command(flatten)]
     shape: ShapeArgs,
     /// Directory for the servers' files; must be empty or created by a benchmark. Emptied first and removed afterwards
@@ -111,7 +114,7 @@ pub(crate) fn run(args: &Args, timeout: Duration) -> io::Result<Output> {
         };
         let mut repeats_caused = vec![0; able.len()];
         let rounds = Rounds { title: &load.shape(), sides: Peer::names(&able), count: load.repeats };
-        let measure = &mut |side: usize| measure(able[side], &load_of(able[side]), &args.dir, timeout);
+        let measure = &mut |side: usize| measure(able[side], &load_of(able[side]), args, timeout);
         let runs = rounds.run_discarding(measure, &mut |side, run, spent| {
             let discards = budget.discards(run.used.stolen_percent, spent);
             repeats_caused[side] += u32::from(discards);
@@ -129,13 +132,17 @@ pub(crate) fn run(args: &Args, timeout: Duration) -> io::Result<Output> {
 }
 
 /// Starts the store, fills it with exactly the load's keys, and measures one run.
-fn measure(peer: Peer, load: &Load, dir: &Path, timeout: Duration) -> io::Result<Run> {
-    let cluster = peer.store()?.start_alone(dir, timeout)?;
+fn measure(peer: Peer, load: &Load, args: &Args, timeout: Duration) -> io::Result<Run> {
+    let cluster = peer.store()?.start_alone(&args.dir, timeout)?;
     if peer != Peer::Baseline {
         load.fill(&cluster.target()?)?;
         cluster.check_keys(load.keys)?;
     }
-    load.measure_once(&cluster.target()?)
+    let mut target = cluster.target()?;
+    if args.follower && matches!(peer, Peer::RaftkvGrpc | Peer::Etcd) {
+        target.endpoints.addresses.swap(0, 1);
+    }
+    load.measure_once(&target)
 }
 
 impl Comparison {
