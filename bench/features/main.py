@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Measures how the cost of each request grows with its size. Fails if one grows much faster than that.
 
-Usage: bench/growth/main.py PATH-TO-RAFTKV [WORD]      all cases, or those with this word in their port or name
+Usage: bench/features/main.py PATH-TO-RAFTKV [WORD]      all cases, or those with this word in their port or name
 
 Each case runs on a new single node with one io thread, at a tenth of its limit and at its limit. Meanwhile two
 bystanders read a key locally, and write one. The data is in TMPDIR. The node needs about 2 GiB of memory.
@@ -19,7 +19,7 @@ from dataclasses import dataclass
 from multiprocessing.connection import Connection
 from pathlib import Path
 
-from cases import CASES, ETCD_OPERATIONS, Node, Prepare, update
+from limits import CASES, ETCD_OPERATIONS, Node, Prepare, update
 from ports import GET, Native, Refused, sized
 
 RATIO_MAX = 20
