@@ -1,9 +1,10 @@
-"""The requests that have a size. A case prepares a node for one size, and returns the work that is measured."""
+"""The requests that have a size, each at a tenth of its limit and at its limit."""
 import struct
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass
 
-from ports import SCAN, WATCH, Etcd, Native, Redis, decode, field, fields, sized
+from ports import SCAN, WATCH, Etcd, Native, Redis, arguments, command, field, fields, revision, sized, step, update
+from rows import Prepare, Row, Work
+from stores import Setup, Store
 
 # The sizes of whatever has no limit.
 KEYS = 1_000_000
@@ -11,24 +12,25 @@ OTHERS = 10_000
 ETCD_OPERATIONS = REDIS_KEYS = 16_384
 NATIVE_STEPS = 4_096
 ALL = field(1, b"k") + field(2, b"l")
-
-
-@dataclass
-class Node:
-    native: int
-    etcd: int
-    redis: int
-
-
-Work = Callable[[], object]
-Prepare = Callable[[Node, int], Work]
-# Each case by port and name, with its largest size.
-CASES: dict[tuple[str, str], tuple[int, Prepare]] = {}
+SETUP = Setup(
+    nodes=1,
+    ports=("etcd", "redis"),
+    settings=(
+        "--io-threads=1",
+        f"--etcd-operations-max={ETCD_OPERATIONS}",
+        "--history-bytes-max=1GiB",
+        "--client-bytes=2GiB",
+        "--redis-flush-db0=true",
+        # No snapshot may add to the CPU time.
+        "--snapshot-log-bytes=4GiB",
+    ),
+)
+LIMITS: list[Row] = []
 
 
 def case(port: str, name: str, limit: int) -> Callable[[Prepare], Prepare]:
     def register(prepare: Prepare) -> Prepare:
-        CASES[port, name] = limit, prepare
+        LIMITS.append(Row(port, name, (limit // 10, limit), prepare, None, SETUP, runs_once=True))
         return prepare
 
     return register
@@ -57,7 +59,7 @@ def transaction(operations: Iterable[bytes]) -> bytes:
     return b"".join(field(2, operation) for operation in operations)
 
 
-def filled(node: Node, count: int, lease: int = 0) -> Etcd:
+def filled(node: Store, count: int, lease: int = 0) -> Etcd:
     """Writes the keys, and returns a connection."""
     etcd = Etcd(node.etcd)
     if lease:
@@ -76,8 +78,8 @@ def grant(etcd: Etcd, leases: Iterable[int]) -> None:
 def etcd_call(name: str, limit: int, method: str, request: Callable[[int], bytes], lease: int = 0) -> None:
     """A call to a node that has as many keys as the size."""
 
-    @case("etcd", name, limit)
-    def prepare(node: Node, size: int) -> Work:
+    @case("gRPC", name, limit)
+    def prepare(node: Store, size: int) -> Work:
         etcd, message = filled(node, size, lease), request(size)
         return lambda: etcd.call(method, message)
 
@@ -117,15 +119,15 @@ etcd_call("keys of a revoked lease", KEYS, "Lease/LeaseRevoke", lambda _: field(
 etcd_call("keys of a listed lease", KEYS, "Lease/LeaseTimeToLive", lambda _: field(1, 7) + field(2, 1), lease=7)
 
 
-@case("etcd", "puts with a lease each", OTHERS)
-def leased_puts(node: Node, size: int) -> Work:
+@case("gRPC", "puts with a lease each", OTHERS)
+def leased_puts(node: Store, size: int) -> Work:
     etcd, request = Etcd(node.etcd), transaction(put(n, field(3, n + 1)) for n in range(size))
     grant(etcd, range(1, size + 1))
     return lambda: etcd.call("KV/Txn", request)
 
 
-@case("etcd", "leases listed and renewed", OTHERS)
-def renewals(node: Node, size: int) -> Work:
+@case("gRPC", "leases listed and renewed", OTHERS)
+def renewals(node: Store, size: int) -> Work:
     etcd = Etcd(node.etcd)
     grant(etcd, range(1, size + 1))
 
@@ -138,7 +140,7 @@ def renewals(node: Node, size: int) -> Work:
     return work
 
 
-def watching(node: Node, requests: list[bytes]) -> Etcd:
+def watching(node: Store, requests: list[bytes]) -> Etcd:
     """Opens a stream with these watches."""
     etcd = Etcd(node.etcd)
     etcd.open("Watch/Watch")
@@ -148,8 +150,8 @@ def watching(node: Node, requests: list[bytes]) -> Etcd:
     return etcd
 
 
-@case("etcd", "watches opened and cancelled", OTHERS)
-def watches(node: Node, size: int) -> Work:
+@case("gRPC", "watches opened and cancelled", OTHERS)
+def watches(node: Store, size: int) -> Work:
     def work() -> object:
         etcd = watching(node, [etcd_range(n) + field(7, n + 1) for n in range(size)])
         etcd.send(field(2, field(1, n + 1)) for n in range(size))
@@ -161,8 +163,8 @@ def watches(node: Node, size: int) -> Work:
 def etcd_events(name: str, watch: Callable[[int], bytes], writes: Callable[[int], int]) -> None:
     """One transaction gives each watch one event."""
 
-    @case("etcd", name, OTHERS)
-    def prepare(node: Node, size: int) -> Work:
+    @case("gRPC", name, OTHERS)
+    def prepare(node: Store, size: int) -> Work:
         writer, request = filled(node, 1), transaction(map(put, range(writes(size))))
         watcher = watching(node, [watch(n) for n in range(size)])
 
@@ -179,8 +181,8 @@ etcd_events("watches of a prefix each", etcd_range, lambda size: size)
 etcd_events("watches of another range each", lambda n: field(1, key(n)) + field(2, key(n) + b"x"), lambda size: size)
 
 
-@case("etcd", "watches of a removed range", OTHERS)
-def removal_events(node: Node, size: int) -> Work:
+@case("gRPC", "watches of a removed range", OTHERS)
+def removal_events(node: Store, size: int) -> Work:
     writer, watcher = filled(node, size), watching(node, [etcd_range(n) for n in range(size)])
 
     def work() -> None:
@@ -190,17 +192,15 @@ def removal_events(node: Node, size: int) -> Work:
     return work
 
 
-@case("etcd", "changes that a watch replays", KEYS)
-def replay(node: Node, size: int) -> Work:
-    header = next(fields(Etcd(node.etcd).call("KV/Put", field(1, b"first")), 1))
-    after = dict(decode(header))[3]
-    assert isinstance(after, int)
+@case("gRPC", "changes that a watch replays", KEYS)
+def replay(node: Store, size: int) -> Work:
+    after = revision(Etcd(node.etcd).call("KV/Put", field(1, b"first")))
     filled(node, size)
     return lambda: watching(node, [ALL + field(3, after + 1)]).await_events(size)
 
 
-@case("etcd", "puts with a permission each", OTHERS)
-def permissions(node: Node, size: int) -> Work:
+@case("gRPC", "puts with a permission each", OTHERS)
+def permissions(node: Store, size: int) -> Work:
     etcd = filled(node, 1)
     for name in b"root", b"app":
         etcd.call("Auth/UserAdd", field(1, name) + field(2, b"password"))
@@ -215,23 +215,6 @@ def permissions(node: Node, size: int) -> Work:
     return lambda: etcd.call("KV/Txn", request)
 
 
-def update(name: bytes) -> bytes:
-    return struct.pack("<B3xII", 2, len(name), 1) + name + b"v"
-
-
-def step(kind: int, name: bytes, value: bytes = b"", lease: int = 0) -> bytes:
-    return struct.pack("<BB2xII8xQ", kind, 3 if lease else 0, len(name), len(value), lease) + name + value
-
-
-def arguments(conditions: list[bytes], steps: list[bytes]) -> bytes:
-    return struct.pack("<HH4x", len(conditions), len(steps)) + b"".join(conditions + steps)
-
-
-def command(kind: int, conditions: list[bytes], steps: list[bytes]) -> bytes:
-    """Kind 22 is a transaction with ranges or nesting, and 11 any other."""
-    return struct.pack("<B3xI4x", kind, len(steps)) + arguments(conditions, steps)
-
-
 def native_exists(number: int, is_range: bool = False) -> bytes:
     head = struct.pack("<BBBxI12x", 3, 4, is_range, len(key(number))) + key(number)
     return head + sized(key(number + 1)) if is_range else head
@@ -239,7 +222,7 @@ def native_exists(number: int, is_range: bool = False) -> bytes:
 
 def native_write(name: str, limit: int, write: Callable[[int], bytes]) -> None:
     @case("native", name, limit)
-    def prepare(node: Node, size: int) -> Work:
+    def prepare(node: Store, size: int) -> Work:
         filled(node, size)
         native, request = Native(node.native), write(size)
         return lambda: native.write(request)
@@ -275,7 +258,7 @@ def open_lease(native: Native) -> bytes:
 
 
 @case("native", "keys of a closed lease", 1_024)
-def close_lease(node: Node, size: int) -> Work:
+def close_lease(node: Store, size: int) -> Work:
     native = Native(node.native)
     lease = open_lease(native)
     native.write(command(11, [], [step(2, key(n), b"v", int.from_bytes(lease, "little")) for n in range(size)]))
@@ -283,14 +266,14 @@ def close_lease(node: Node, size: int) -> Work:
 
 
 @case("native", "leases renewed", 1_024)
-def keep_leases(node: Node, size: int) -> Work:
+def keep_leases(node: Store, size: int) -> Work:
     native = Native(node.native)
     request = struct.pack("<B3xI4x", 14, size) + b"".join(open_lease(native) for _ in range(size))
     return lambda: native.write(request)
 
 
 @case("native", "keys of a scan", KEYS)
-def scan(node: Node, size: int) -> Work:
+def scan(node: Store, size: int) -> Work:
     filled(node, size)
     native = Native(node.native)
 
@@ -304,7 +287,7 @@ def scan(node: Node, size: int) -> Work:
 
 
 @case("native", "watches of a prefix each", 1_024)
-def native_watches(node: Node, size: int) -> Work:
+def native_watches(node: Store, size: int) -> Work:
     writer, watcher = Native(node.native), Native(node.native)
     for n in range(size):
         watcher.send(WATCH, bytes(20) + b"".join(map(sized, bounds(n))))
@@ -320,7 +303,7 @@ def native_watches(node: Node, size: int) -> Work:
 
 def redis_call(name: str, commands: Callable[[list[bytes]], list[list[bytes]]], limit: int = REDIS_KEYS) -> None:
     @case("Redis", name, limit)
-    def prepare(node: Node, size: int) -> Work:
+    def prepare(node: Store, size: int) -> Work:
         filled(node, size)
         redis, request = Redis(node.redis), commands([key(n) for n in range(size)])
         return lambda: redis.call(*request)

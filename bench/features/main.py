@@ -1,147 +1,181 @@
 #!/usr/bin/env python3
-"""Measures how the cost of each request grows with its size. Fails if one grows much faster than that.
+"""Times raftkv's features through each interface, at a usual size N and at ten times that, beside etcd or Redis.
 
-Usage: bench/features/main.py PATH-TO-RAFTKV [WORD]      all cases, or those with this word in their port or name
-
-Each case runs on a new single node with one io thread, at a tenth of its limit and at its limit. Meanwhile two
-bystanders read a key locally, and write one. The data is in TMPDIR. The node needs about 2 GiB of memory.
+Fails if an answer is wrong, or if a row's CPU time grows more than twentyfold and exceeds 0.1 s. A missed goal is
+only reported. The data is in TMPDIR. bench/README.md explains the columns.
 """
-import contextlib
-import multiprocessing
+import argparse
+import dataclasses
+import json
 import os
-import socket
-import subprocess
+import resource
+import shutil
+import signal
 import sys
-import tempfile
-import time
-from collections.abc import Iterator
-from dataclasses import dataclass
-from multiprocessing.connection import Connection
-from pathlib import Path
+from http.client import HTTPException
 
-from limits import CASES, ETCD_OPERATIONS, Node, Prepare, update
-from ports import GET, Native, Refused, sized
+import command_rows  # noqa: F401
+import native_rows  # noqa: F401
+import redis_rows  # noqa: F401
+from limits import LIMITS
+from measuring import Cost, measure
+from ports import Refused
+from rows import ROWS, Row
 
-RATIO_MAX = 20
-# Below this, the ratio is mostly noise.
-SECONDS_MIN = 0.1
-BYSTANDER_PAUSE_S = 0.005
-BYSTANDER_KEY = b"bystander"
-
-
-@dataclass
-class Cost:
-    cpu_s: float
-    read_wait_s: float
-    write_wait_s: float
-
-
-@contextlib.contextmanager
-def started(program: str) -> Iterator[tuple[Node, int]]:
-    """Runs a node, and yields its ports and its process id."""
-    with contextlib.ExitStack() as stack:
-        ports = [stack.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1] for _ in range(5)]
-    native, etcd, redis, peer, admin = (f"127.0.0.1:{port}" for port in ports)
-    with tempfile.TemporaryDirectory() as directory, open(f"{directory}/log", "w+") as log:
-        settings = {
-            "data": f"{directory}/data",
-            "id": 0,
-            "peers": f"0={native}/{peer}",
-            "listen-etcd": etcd,
-            "listen-redis": redis,
-            "listen-admin": admin,
-            "io-threads": 1,
-            "etcd-operations-max": ETCD_OPERATIONS,
-            "history-bytes-max": "1GiB",
-            "client-bytes": "2GiB",
-            "redis-flush-db0": "true",
-            # No snapshot may add to the CPU time.
-            "snapshot-log-bytes": "4GiB",
-        }
-        command = [program, "serve", *(f"--{name}={value}" for name, value in settings.items())]
-        environment = {name: value for name, value in os.environ.items() if not name.startswith("RAFTKV_")}
-        with subprocess.Popen(command, env=environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log) as process:
-            try:
-                deadline = time.monotonic() + 30
-                while not takes_writes(ports[0]):
-                    if process.poll() is not None or time.monotonic() > deadline:
-                        sys.exit(f"{program} does not serve:\n{Path(log.name).read_text()[-2000:]}")
-                    time.sleep(0.02)
-                yield Node(*ports[:3]), process.pid
-            finally:
-                process.kill()
+INTERFACES = "gRPC", "JSON", "native", "Redis", "command"
+CPU_RATIO_GOALS = {"etcd": 0.5, "Redis": 2}
+WAIT_GOAL_MS = 10
+# A cost may grow by this factor more than its job, which allows for caches and logarithms.
+GROWTH_ALLOWANCE = 2
+GROWTH_MAX = 20
+# Below this, a growth may be noise, and fails no run.
+STEEP_MS_MIN = 100
+ROW_TIMEOUT_S = 300
+WORST = 10
+COLUMNS = "{:8}{:37}{:>8}{:>9}{:>6}{:>6}{:>9}{:>6}{:>6}{:>7}{:>6}{:>6}{:>5}{:>6}{:>6}{:>6}  {}"
+GROUPS = f"{'':55}{'CPU time':^21}{'lone call':^21}{'':6}{'MiB at 10 N':^17}{'longest wait, ms':^18}".rstrip()
+NAMES = "through,row,N,ms,ratio,10 N,ms,ratio,10 N,growth,node,other,cmd,read,write,other,misses"
+HEADING = f"{GROUPS}\n{COLUMNS.format(*NAMES.split(','))}"
 
 
-def takes_writes(port: int) -> bool:
+@dataclasses.dataclass
+class Result:
+    row: Row
+    # The costs at both sizes. A row without a counterpart has no `others`.
+    ours: list[Cost]
+    others: list[Cost]
+
+    @property
+    def cpu_ratios(self) -> list[float]:
+        return [ours.cpu_ms / other.cpu_ms for ours, other in zip(self.ours, self.others, strict=False)]
+
+    @property
+    def latency_ratios(self) -> list[float]:
+        return [ours.latency_ms / other.latency_ms for ours, other in zip(self.ours, self.others, strict=False)]
+
+    @property
+    def growth(self) -> float:
+        return self.ours[1].cpu_ms / self.ours[0].cpu_ms
+
+    @property
+    def is_steep(self) -> bool:
+        return self.growth > GROWTH_MAX and self.ours[1].cpu_ms > STEEP_MS_MIN
+
+    @property
+    def misses(self) -> dict[str, float]:
+        """Returns the factor by which each goal is missed. A request at its limit has only the goal of growth."""
+        factors = {"growth": self.growth / (GROWTH_ALLOWANCE * self.row.growth)}
+        if not self.row.runs_once:
+            factors["wait"] = longest_wait_ms(self.ours) / WAIT_GOAL_MS
+        if self.row.other:
+            factors["CPU"] = max(self.cpu_ratios) / CPU_RATIO_GOALS[self.row.other]
+        if self.row.other == "etcd":
+            factors["lone"] = max(self.latency_ratios)
+        return {goal: factor for goal, factor in factors.items() if factor > 1}
+
+    def text(self) -> str:
+        usual, large = self.ours
+        no_ratios = None, None
+        figures: list[float | None] = [
+            *(usual.cpu_ms, *(self.cpu_ratios or no_ratios)),
+            *(usual.latency_ms, *(self.latency_ratios or no_ratios)),
+            self.growth,
+            *(large.server_mib, self.others[1].server_mib if self.others else None, large.command_mib),
+            max(cost.read_wait_ms for cost in self.ours),
+            max(cost.write_wait_ms for cost in self.ours),
+            longest_wait_ms(self.others) if self.others else None,
+        ]
+        misses = ", ".join(f"{goal} {factor:.1f}x" for goal, factor in self.misses.items())
+        cells = self.row.interface, self.row.name, f"{self.row.sizes[0]:,}", *map(rounded, figures)
+        return COLUMNS.format(*cells, misses + " TOO STEEP" * self.is_steep).rstrip()
+
+    def json(self) -> str:
+        derived = {name: getattr(self, name) for name in ("cpu_ratios", "latency_ratios", "growth", "misses")}
+        costs = {"raftkv": self.ours, "other": self.others}
+        return json.dumps(names_of(self.row) | derived | costs, default=dataclasses.asdict)
+
+
+def longest_wait_ms(costs: list[Cost]) -> float:
+    return max(max(cost.read_wait_ms, cost.write_wait_ms) for cost in costs)
+
+
+def rounded(figure: float | None) -> str:
+    return "-" if figure is None else f"{figure:.{2 if figure < 1 else 1 if figure < 10 else 0}f}"
+
+
+def names_of(row: Row) -> dict[str, object]:
+    return {"interface": row.interface, "row": row.name, "sizes": row.sizes, "beside": row.other}
+
+
+def parse_arguments() -> tuple[str, list[Row], bool]:
+    """Returns the program, the chosen rows, and whether to print JSON."""
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("program", metavar="PATH-TO-RAFTKV")
+    parser.add_argument("words", metavar="WORD", nargs="*", help="only the rows that have all these words")
+    parser.add_argument("--limits", action="store_true", help="instead, run each request at its limit; needs 2 GiB")
+    parser.add_argument("-o", "--output", choices=("text", "json"), default="text", help="json: an object per line")
+    arguments = parser.parse_intermixed_args()
+    if not os.path.isfile(arguments.program) or not os.access(arguments.program, os.X_OK):
+        parser.error(f"{arguments.program} is no program")
+    rows = sorted(LIMITS if arguments.limits else ROWS, key=lambda row: INTERFACES.index(row.interface))
+    for word in arguments.words:
+        rows = [row for row in rows if word.lower() in f"{row.interface} {row.name}".lower()]
+    if not rows:
+        parser.error(f"no row has {' and '.join(map(repr, arguments.words))} in its interface or name")
+    needs = {"etcd": ["etcd"], "Redis": ["redis-server"], "command": ["etcdctl", "time"]}
+    programs = {name for row in rows for part in (row.other, row.interface) for name in needs.get(part or "", [])}
+    if not arguments.limits and (missing := sorted(name for name in programs if not shutil.which(name))):
+        parser.error(f"install {', '.join(missing)}: sudo .ci/setup etcd-server etcd-client redis-server time")
+    return os.path.abspath(arguments.program), rows, arguments.output == "json"
+
+
+def time_out(*_: object) -> None:
+    raise Refused(f"the row has not ended within {ROW_TIMEOUT_S} s")
+
+
+def show_progress(text: str) -> None:
+    if sys.stderr.isatty():
+        print(f"\r\033[K{text}", end="", file=sys.stderr, flush=True)
+
+
+def run(program: str, row: Row, place: str) -> Result:
+    show_progress(f"{place}: {row.interface} {row.name}")
+    signal.alarm(ROW_TIMEOUT_S)
     try:
-        Native(port).write(update(BYSTANDER_KEY))
-    except (OSError, IndexError, Refused):
-        return False
-    return True
-
-
-def cpu_seconds(pid: int) -> float:
-    return sum(int(task.read_text().split()[0]) for task in Path(f"/proc/{pid}/task").glob("*/schedstat")) / 1e9
-
-
-def stand_by(port: int, is_writer: bool, parent: Connection) -> None:
-    """Makes small requests until the parent asks for the longest wait."""
-    native, longest = Native(port), 0.0
-    parent.send("ready")
-    while True:
-        began = time.monotonic()
-        # FLUSHDB removes the key.
-        with contextlib.suppress(Refused):
-            native.write(update(BYSTANDER_KEY)) if is_writer else native.call(GET, sized(BYSTANDER_KEY), is_local=True)
-        longest = max(longest, time.monotonic() - began)
-        if parent.poll(BYSTANDER_PAUSE_S * (10 if is_writer else 1)):
-            return parent.send(longest)
-
-
-def measure(program: str, prepare: Prepare, size: int) -> Cost:
-    with started(program) as (node, pid):
-        work = prepare(node, size)
-        bystanders = []
-        for is_writer in False, True:
-            own, theirs = multiprocessing.Pipe()
-            multiprocessing.Process(target=stand_by, args=(node.native, is_writer, theirs), daemon=True).start()
-            own.recv()
-            bystanders.append(own)
-        before = cpu_seconds(pid)
-        try:
-            work()
-        finally:
-            used = cpu_seconds(pid) - before
-            for bystander in bystanders:
-                bystander.send("stop")
-            waits = [bystander.recv() for bystander in bystanders]
-        return Cost(used, *waits)
+        costs = measure(program, row)
+    finally:
+        signal.alarm(0)
+        show_progress("")
+    return Result(row, [cost[0] for cost in costs], [other for cost in costs for other in cost[1:]])
 
 
 def main() -> int:
-    if not 2 <= len(sys.argv) <= 3 or not os.path.isfile(sys.argv[1]):
-        sys.exit(__doc__)
-    chosen = {names: case for names, case in CASES.items() if "".join(sys.argv[2:]) in " ".join(names)}
-    if not chosen:
-        sys.exit(f"no case has {sys.argv[2]!r} in its port or name")
-    print(f"{'':53}{'CPU ms':^16}{'':7}{'longest wait, ms':>18}")
-    print(f"{'port':8}{'request':34}{'limit':>11}{'a tenth':>8}{'all':>8}{'ratio':>7}{'read':>10}{'write':>8}")
-    failures = 0
-    for (port, name), (limit, prepare) in chosen.items():
-        print(f"{port:8}{name:34}{limit:>11,}", end="", flush=True)
+    program, rows, prints_json = parse_arguments()
+    signal.signal(signal.SIGALRM, time_out)
+    # Both signals end the run through the blocks that stop the servers.
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    # Some rows have a thousand connections.
+    resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
+    if not prints_json:
+        print(HEADING, flush=True)
+    results = []
+    for number, row in enumerate(rows, 1):
         try:
-            small, large = (measure(os.path.abspath(sys.argv[1]), prepare, size) for size in (limit // 10, limit))
-        except (Refused, OSError) as error:
-            failures += 1
-            print(f"  FAILED: {error}")
-            continue
-        ratio = large.cpu_s / small.cpu_s
-        is_steep = ratio > RATIO_MAX and large.cpu_s > SECONDS_MIN
-        failures += is_steep
-        times = f"{1000 * small.cpu_s:8.1f}{1000 * large.cpu_s:8.1f}{ratio:7.1f}"
-        print(f"{times}{1000 * large.read_wait_s:10.0f}{1000 * large.write_wait_s:8.0f}{'  TOO STEEP' * is_steep}")
-    return 1 if failures else 0
+            results.append(run(program, row, f"{number} of {len(rows)}"))
+            line = results[-1].json() if prints_json else results[-1].text()
+        except (Refused, OSError, EOFError, HTTPException) as error:
+            failure = f"{row.interface:8}{row.name:37}FAILED: {error!r}"
+            line = json.dumps(names_of(row) | {"error": repr(error)}) if prints_json else failure
+        print(line, flush=True)
+    missing = sorted((result for result in results if result.misses), key=lambda result: -max(result.misses.values()))
+    if not prints_json and missing and len(rows) > WORST:
+        print(f"\n{len(missing)} of {len(rows)} rows miss a goal. The worst are:\n{HEADING}")
+        print("\n".join(result.text() for result in missing[:WORST]))
+    return int(len(results) < len(rows) or any(result.is_steep for result in results))
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    try:
+        sys.exit(main())
+    except KeyboardInterrupt:
+        sys.exit(130)

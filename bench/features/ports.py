@@ -1,5 +1,12 @@
-"""Minimal clients of the three ports. Each call waits for its whole reply, and raises `Refused` unless it succeeds."""
+"""Minimal clients of the ports. Each call waits for its whole reply, and raises `Refused` unless it succeeds.
+
+They have no thread and decode only what a row asks for, so that a call's latency is mostly the server's.
+"""
+import base64
+import functools
+import http.client
 import itertools
+import json
 import socket
 import struct
 from collections.abc import Iterable, Iterator
@@ -12,6 +19,7 @@ FRAME_BYTES = 16384
 DEFAULT_WINDOW = 65535
 LARGEST_WINDOW = 2**31 - 1
 HELLO, WRITE, GET, SCAN, WATCH, EVENTS = 0x01, 0x10, 0x20, 0x21, 0x24, 0x81
+TIMEOUT_S = 120
 
 
 class Refused(Exception):
@@ -20,7 +28,7 @@ class Refused(Exception):
 
 def connect(port: int | socket.socket) -> tuple[socket.socket, BufferedReader]:
     """Takes a port on loopback, or a socket that is already connected to one."""
-    connection = socket.create_connection(("127.0.0.1", port), timeout=120) if isinstance(port, int) else port
+    connection = socket.create_connection(("127.0.0.1", port), timeout=TIMEOUT_S) if isinstance(port, int) else port
     connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     return connection, connection.makefile("rb")
 
@@ -64,32 +72,55 @@ def fields(message: bytes, wanted: int) -> Iterator[bytes]:
     return (value for number, value in decode(message) if number == wanted and isinstance(value, bytes))
 
 
+def integer(message: bytes, wanted: int) -> int:
+    """Returns the first number in this field, or protobuf's default."""
+    return next((value for number, value in decode(message) if number == wanted and isinstance(value, int)), 0)
+
+
+def revision(reply: bytes) -> int:
+    return integer(next(fields(reply, 1)), 3)
+
+
 class Etcd:
     """A gRPC connection with one call or stream at a time."""
 
-    def __init__(self, port: int | socket.socket) -> None:
+    def __init__(self, port: int | socket.socket, token: bytes = b"") -> None:
         self.socket, self.input = connect(port)
         self.streams = itertools.count(1, 2)
         self.stream = 0
         self.windows = {0: DEFAULT_WINDOW}
         self.initial_window = DEFAULT_WINDOW
         self.data = bytearray()
+        self.received = 0
+        self.unsent = b""
         self.trailers: bytes | None = None
-        self.token = b""
+        self.token = token
         self.socket.sendall(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n")
         self._send(SETTINGS, 0, 0, struct.pack("!HI", 4, LARGEST_WINDOW))
         self._send(WINDOW_UPDATE, 0, 0, struct.pack("!I", LARGEST_WINDOW - DEFAULT_WINDOW))
         self._receive()
 
     def _send(self, kind: int, flags: int, stream: int, payload: bytes) -> None:
-        self.socket.sendall(len(payload).to_bytes(3, "big") + struct.pack("!BBI", kind, flags, stream) + payload)
+        self.unsent += len(payload).to_bytes(3, "big") + struct.pack("!BBI", kind, flags, stream) + payload
+        # A call's headers share a packet with its message, as they do in gRPC's libraries.
+        if kind != HEADERS:
+            self.socket.sendall(self.unsent)
+            self.unsent = b""
 
     def _receive(self) -> None:
-        high, low, kind, flags, stream = struct.unpack("!BHBBI", self.input.read(9))
+        head = self.input.read(9)
+        if len(head) < 9:
+            raise Refused("the server has closed the connection")
+        high, low, kind, flags, stream = struct.unpack("!BHBBI", head)
         payload = self.input.read(high << 16 | low)
         if kind == DATA:
+            # The connection's window would run out after 2 GiB of replies.
+            self.received += len(payload)
+            if self.received > LARGEST_WINDOW // 2:
+                self._send(WINDOW_UPDATE, 0, 0, struct.pack("!I", self.received))
+                self.received = 0
             self.data += payload
-        elif kind == HEADERS and flags & END_STREAM:
+        elif kind == HEADERS and flags & END_STREAM and stream == self.stream:
             self.trailers = payload
         elif kind == WINDOW_UPDATE and stream in self.windows:
             self.windows[stream] += int.from_bytes(payload, "big")
@@ -104,7 +135,7 @@ class Etcd:
     def open(self, method: str) -> None:
         self.stream, self.trailers = next(self.streams), None
         self.windows = {0: self.windows[0], self.stream: self.initial_window}
-        path = f"/etcdserverpb.{method}".encode()
+        path = (f"/{method}" if "." in method else f"/etcdserverpb.{method}").encode()
         headers = bytes([0x83, 0x86, 0x04, len(path)]) + path + b"\x01\x04etcd\x0f\x10\x10application/grpc"
         if self.token:
             headers += b"\x00\x05token" + bytes([len(self.token)]) + self.token
@@ -136,13 +167,44 @@ class Etcd:
         while count > 0:
             count -= sum(1 for _ in fields(self.next(), 11))
 
-    def call(self, method: str, request: bytes) -> bytes:
+    def begin(self, method: str, request: bytes) -> None:
         self.open(method)
         self.send([request], is_last=True)
-        reply = self.next()
-        while self.trailers is None:
-            self._receive()
-        return reply
+
+    def finish(self) -> bytes:
+        """Returns all messages of the call that `begin` has sent, joined."""
+        messages = [self.next()]
+        while self.data or self.trailers is None:
+            if self.data:
+                messages.append(self.next())
+            else:
+                self._receive()
+        return b"".join(messages)
+
+    def call(self, method: str, request: bytes = b"") -> bytes:
+        self.begin(method, request)
+        return self.finish()
+
+
+def base64_of(data: bytes) -> str:
+    return base64.b64encode(data).decode()
+
+
+class Gateway:
+    """A connection to etcd's JSON gateway. Bytes in a request are sent in base64."""
+
+    def __init__(self, port: int) -> None:
+        self.connection = http.client.HTTPConnection("127.0.0.1", port, timeout=TIMEOUT_S)
+
+    def open(self, path: str, **request: object) -> http.client.HTTPResponse:
+        self.connection.request("POST", f"/v3/{path}", json.dumps(request, default=base64_of).encode())
+        response = self.connection.getresponse()
+        if response.status != 200:
+            raise Refused(response.read(200))
+        return response
+
+    def call(self, path: str, **request: object) -> bytes:
+        return self.open(path, **request).read()
 
 
 def _crc_of_byte(byte: int) -> int:
@@ -154,6 +216,8 @@ def _crc_of_byte(byte: int) -> int:
 CRC_TABLE = [_crc_of_byte(byte) for byte in range(256)]
 
 
+# A row repeats its commands, and this loop takes longer than the server does.
+@functools.lru_cache(maxsize=4096)
 def crc32c(data: bytes, crc: int = 0) -> int:
     state = crc ^ 0xFFFFFFFF
     for byte in data:
@@ -163,6 +227,23 @@ def crc32c(data: bytes, crc: int = 0) -> int:
 
 def sized(data: bytes) -> bytes:
     return struct.pack("<I", len(data)) + data
+
+
+def update(name: bytes, value: bytes = b"v") -> bytes:
+    return struct.pack("<B3xII", 2, len(name), len(value)) + name + value
+
+
+def step(kind: int, name: bytes, value: bytes = b"", lease: int = 0) -> bytes:
+    return struct.pack("<BB2xII8xQ", kind, 3 if lease else 0, len(name), len(value), lease) + name + value
+
+
+def arguments(conditions: list[bytes], steps: list[bytes]) -> bytes:
+    return struct.pack("<HH4x", len(conditions), len(steps)) + b"".join(conditions + steps)
+
+
+def command(kind: int, conditions: list[bytes], steps: list[bytes]) -> bytes:
+    """Kind 22 is a transaction with ranges or nesting, and 11 any other."""
+    return struct.pack("<B3xI4x", kind, len(steps)) + arguments(conditions, steps)
 
 
 class Native:
@@ -181,6 +262,8 @@ class Native:
 
     def _receive(self) -> tuple[int, bytes]:
         frame = self.input.read(int.from_bytes(self.input.read(4), "little"))
+        if not frame:
+            raise Refused("the server has closed the connection")
         return frame[8], frame[12:]
 
     def send(self, kind: int, arguments: bytes, command: bytes = b"", is_local: bool = False) -> None:
@@ -189,6 +272,9 @@ class Native:
     def call(self, kind: int, arguments: bytes, command: bytes = b"", is_local: bool = False) -> bytes:
         """Returns the reply's body."""
         self.send(kind, arguments, command, is_local)
+        return self.finish()
+
+    def finish(self) -> bytes:
         reply = self._receive()[1]
         status, reason = struct.unpack_from("<HH", reply, 8)
         if status not in (200, 201):
@@ -196,7 +282,11 @@ class Native:
         return reply[24:]
 
     def write(self, command: bytes) -> bytes:
-        return self.call(WRITE, struct.pack("<I", crc32c(command)), command)
+        self.begin_write(command)
+        return self.finish()
+
+    def begin_write(self, command: bytes) -> None:
+        self.send(WRITE, struct.pack("<I", crc32c(command)), command)
 
     def await_events(self, count: int, counts_frames: bool = False) -> None:
         while count > 0:
@@ -206,24 +296,31 @@ class Native:
             count -= 1 if counts_frames else struct.unpack_from("<I", payload, 20)[0]
 
 
+def resp(*commands: list[bytes]) -> bytes:
+    """Encodes a pipeline of Redis commands."""
+    return b"".join(
+        b"*%d\r\n" % len(command) + b"".join(b"$%d\r\n%b\r\n" % (len(word), word) for word in command)
+        for command in commands
+    )
+
+
 class Redis:
     def __init__(self, port: int | socket.socket) -> None:
         self.socket, self.input = connect(port)
 
-    def _reply(self) -> None:
+    def reply(self) -> object:
+        """Returns bytes, a number, None or a list of those."""
         line = self.input.readline()
-        if line[:1] in (b"-", b"") or line == b"*-1\r\n":
+        kind, text = line[:1], line[1:-2]
+        if kind in (b"-", b"") or line == b"*-1\r\n":
             raise Refused(line)
-        if line[:1] == b"$" and int(line[1:]) >= 0:
-            self.input.read(int(line[1:]) + 2)
-        elif line[:1] == b"*":
-            for _ in range(int(line[1:])):
-                self._reply()
+        if kind == b"$":
+            return self.input.read(int(text) + 2)[:-2] if int(text) >= 0 else None
+        if kind == b"*":
+            return [self.reply() for _ in range(int(text))]
+        return int(text) if kind == b":" else text
 
-    def call(self, *commands: list[bytes]) -> None:
-        def encoded(command: list[bytes]) -> bytes:
-            return b"*%d\r\n" % len(command) + b"".join(b"$%d\r\n%b\r\n" % (len(word), word) for word in command)
-
-        self.socket.sendall(b"".join(map(encoded, commands)))
-        for _ in commands:
-            self._reply()
+    def call(self, *commands: list[bytes]) -> object:
+        """Returns the reply to the last command."""
+        self.socket.sendall(resp(*commands))
+        return [self.reply() for _ in commands][-1]
