@@ -239,18 +239,37 @@ def contended_lock(store: Store, size: int) -> Work:
     return lambda: list(threads.map(take_turn, clients, itertools.count(1)))
 
 
-@row("gRPC", "election: a term with N observers", 10)
+def campaign(etcd: Etcd) -> bytes:
+    """Wins the election with lease 1, and returns the leader's key."""
+    return next(fields(etcd.call(ELECTION + "Campaign", field(1, b"main") + field(2, 1) + field(3, value(0))), 2))
+
+
+@row("gRPC", "election: a term among N keys", 1000, growth=1)
 def election(store: Store, size: int) -> Work:
-    etcd, observers, terms = leased(store, 1), [store.grpc() for _ in range(size)], itertools.count()
-    for observer in observers:
-        observer.begin(ELECTION + "Observe", field(1, b"main"))
+    etcd = filled(store, size)
+    grant(etcd, 1)
 
     def work() -> None:
-        address = b"address of term %d." % next(terms)
-        leader = next(fields(etcd.call(ELECTION + "Campaign", field(1, b"main") + field(2, 1) + field(3, address)), 2))
+        leader = campaign(etcd)
+        expect_in(etcd.call(ELECTION + "Leader", field(1, b"main")), value(0))
+        etcd.call(ELECTION + "Resign", field(1, leader))
+
+    return work
+
+
+@row("gRPC", "election: proclaim to N observers", 10)
+def proclaim(store: Store, size: int) -> Work:
+    etcd, observers, numbers = leased(store, 1), [store.grpc() for _ in range(size)], itertools.count(1)
+    leader = campaign(etcd)
+    for observer in observers:
+        observer.begin(ELECTION + "Observe", field(1, b"main"))
+        expect_in(observer.next(), value(0))
+
+    def work() -> None:
+        address = value(next(numbers))
+        etcd.call(ELECTION + "Proclaim", field(1, leader) + field(2, address))
         for observer in observers:
             expect_in(observer.next(), address)
-        etcd.call(ELECTION + "Resign", field(1, leader))
 
     return work
 

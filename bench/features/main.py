@@ -12,19 +12,17 @@ import resource
 import shutil
 import signal
 import sys
-from http.client import HTTPException
 
 import command_rows  # noqa: F401
 import native_rows  # noqa: F401
 import redis_rows  # noqa: F401
 from limits import LIMITS
-from measuring import Cost, measure
+from measuring import WAIT_GOAL_MS, Cost, measure
 from ports import Refused
 from rows import ROWS, Row
 
 INTERFACES = "gRPC", "JSON", "native", "Redis", "command"
 CPU_RATIO_GOALS = {"etcd": 0.5, "Redis": 2}
-WAIT_GOAL_MS = 10
 # A cost may grow by this factor more than its job, which allows for caches and logarithms.
 GROWTH_ALLOWANCE = 2
 GROWTH_MAX = 20
@@ -163,9 +161,9 @@ def main() -> int:
         try:
             results.append(run(program, row, f"{number} of {len(rows)}"))
             line = results[-1].json() if prints_json else results[-1].text()
-        except (Refused, OSError, EOFError, HTTPException) as error:
-            failure = f"{row.interface:8}{row.name:37}FAILED: {error!r}"
-            line = json.dumps(names_of(row) | {"error": repr(error)}) if prints_json else failure
+        except (Refused, OSError) as error:
+            failure = f"{row.interface:8}{row.name:37}FAILED: {error}"
+            line = json.dumps(names_of(row) | {"error": str(error)}) if prints_json else failure
         print(line, flush=True)
     missing = sorted((result for result in results if result.misses), key=lambda result: -max(result.misses.values()))
     if not prints_json and missing and len(rows) > WORST:

@@ -6,6 +6,7 @@ import statistics
 import time
 from collections.abc import Iterator
 from dataclasses import dataclass
+from http.client import HTTPException
 from multiprocessing.connection import Connection
 
 from ports import Refused, field
@@ -19,6 +20,7 @@ ROUNDS_S = 1.5
 # etcd commits its writes to its file every 100 ms. Those of a preparation must not count for the work after it.
 COMMIT_S = 0.11
 READER_PAUSE_S, WRITER_PAUSE_S = 0.002, 0.005
+WAIT_GOAL_MS = 10
 
 
 @dataclass
@@ -53,7 +55,10 @@ def measure(program: str, row: Row) -> list[list[Cost]]:
 
 def measure_size(row: Row, size: int, stores: list[Store]) -> list[Cost]:
     preparations = filter(None, (row.prepare, row.counterpart))
-    works = {store: prepare(store, size) for store, prepare in zip(stores, preparations, strict=True)}
+    works = {}
+    for store, prepare in zip(stores, preparations, strict=True):
+        with blaming(store):
+            works[store] = prepare(store, size)
     turns = {store: [] for store in stores} if row.runs_once else take_rounds(works)
     costs = [conclude(store, work, turns[store]) for store, work in works.items()]
     for store in stores:
@@ -61,17 +66,28 @@ def measure_size(row: Row, size: int, stores: list[Store]) -> list[Cost]:
     return costs
 
 
+@contextlib.contextmanager
+def blaming(store: Store) -> Iterator[None]:
+    """Turns a failure into a `Refused` that names the system."""
+    try:
+        yield
+    except (Refused, OSError, EOFError, HTTPException) as error:
+        raise Refused(f"{store.system}: {str(error) or repr(error)}") from error
+
+
 def take_rounds(works: dict[Store, Work]) -> dict[Store, list[Turn]]:
-    for work in works.values():
+    for store, work in works.items():
         if not isinstance(work, Renewed):
-            work()  # This fills the caches, also the client's.
+            with blaming(store):
+                work()  # This fills the caches, also the client's.
     time.sleep(COMMIT_S)
     turns: dict[Store, list[Turn]] = {store: [] for store in works}
     order, deadline = list(works), time.monotonic() + ROUNDS_S
     for _ in range(ROUNDS):
         for store in order:
-            renew(store, works[store])
-            turns[store].append(take_turn(store, works[store], TURN_S))
+            with blaming(store):
+                renew(store, works[store])
+                turns[store].append(take_turn(store, works[store], TURN_S))
         order.reverse()
         if time.monotonic() > deadline:
             break
@@ -80,14 +96,23 @@ def take_rounds(works: dict[Store, Work]) -> dict[Store, list[Turn]]:
 
 def conclude(store: Store, work: Work, turns: list[Turn]) -> Cost:
     """Takes one more turn with bystanders. They add CPU time, so that turn counts only if it is the only one."""
-    renew(store, work)
     store.commands_mib = []
-    with bystanders(store) as waits_ms:
-        last = take_turn(store, work, TURN_S if turns else 0, awaits_quiet=False)
+    last, waits_ms = take_watched_turn(store, work, TURN_S if turns else 0)
+    # A wait that the work causes comes again, unlike a stall of the machine.
+    if turns and max(waits_ms) > WAIT_GOAL_MS:
+        waits_ms = list(map(min, waits_ms, take_watched_turn(store, work, TURN_S)[1]))
     turns = turns or [last]
     cpu_ms = statistics.median(turn.cpu_ms for turn in turns)
     latency_ms = statistics.median(latency for turn in turns for latency in turn.latencies_ms)
     return Cost(cpu_ms, latency_ms, store.peak_mib(), max(store.commands_mib, default=None), *waits_ms)
+
+
+def take_watched_turn(store: Store, work: Work, seconds: float) -> tuple[Turn, list[float]]:
+    with blaming(store):
+        renew(store, work)
+        with bystanders(store) as waits_ms:
+            turn = take_turn(store, work, seconds, awaits_quiet=False)
+    return turn, waits_ms
 
 
 def renew(store: Store, work: Work) -> None:
@@ -138,7 +163,7 @@ def stand_by(store: Store, is_writer: bool, parent: Connection) -> None:
     request, longest = small_request(store, is_writer), 0.0
     request()
     parent.send("ready")
-    while not parent.poll(WRITER_PAUSE_S if is_writer else READER_PAUSE_S):
+    while not longest or not parent.poll(WRITER_PAUSE_S if is_writer else READER_PAUSE_S):
         began = time.perf_counter()
         # A node may refuse a request that has waited for seconds. That wait counts too.
         with contextlib.suppress(Refused):

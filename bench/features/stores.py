@@ -128,7 +128,7 @@ class Store(contextlib.ExitStack):
         # With a timeout, `run` would poll for the exit in steps that add up to a millisecond.
         done = subprocess.run(command, cwd=self.directory, env=self.environment, input=stdin, capture_output=True)
         if done.returncode not in exit_codes:
-            raise Refused(f"{self.system}: exit code {done.returncode}: {(done.stderr or done.stdout)[-500:]!r}")
+            raise Refused(f"exit code {done.returncode}: {(done.stderr or done.stdout)[-500:]!r}")
         return done.stdout
 
     def _leads(self) -> bool:
