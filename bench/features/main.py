@@ -1,4 +1,4 @@
-#!/usr/bin/env python3
+#!/usr/bin/env -S python3 -B
 """Times raftkv's features through each interface, at a usual size N and at ten times that, beside etcd or Redis.
 
 Fails if an answer is wrong, or if a row's CPU time grows more than twentyfold and exceeds 0.1 s. A missed goal is
