@@ -812,7 +812,7 @@ impl Raft {
             Message::AppendEntries(append) => self.append_entries(now, from, append),
             Message::InstallSnapshot(offer) => self.snapshot_offered(now, from, offer),
             Message::AppendReply(reply) => self.append_answered(now, from, reply),
-            Message::ReadIndex { context } => self.peer_asks_read_index(now, (from, incarnation), context),
+            Message::ReadIndex { context } => self.peer_asks_read_index(from, incarnation, context),
             Message::ReadIndexReply { context, index } => self.read_index_answered(from, context, index),
         }
     }

@@ -18,7 +18,7 @@ pub const READ_LEASE_RELIED_PERCENT: u64 = 80;
 
 // Reads.
 
-/// A round for reads goes to all followers if the fastest have not echoed it within this many of their round trips.
+/// A round for reads goes to all followers if the fastest have not echoed it within this many times the shortest round trip.
 pub const ASKED_ROUND_TRIPS: u64 = 3;
 /// The least time for that, in milliseconds. A busy machine delays a thread by about as much.
 pub const ASKED_WAIT_MS_MIN: u64 = 2;

@@ -17,8 +17,8 @@ use crate::limits;
 pub(super) enum Reader {
     /// A request from this node's own clients, with its token.
     Local(u64),
-    /// A request from a follower, with the id that the follower gave it.
-    Peer(NodeId, u64),
+    /// A request from a follower with this disk, and the id that the follower gave it.
+    Peer(NodeId, Incarnation, u64),
 }
 
 /// A leader's pending reads. Each waits until a majority confirms a round that *began after the read arrived* (C-18).
@@ -77,9 +77,10 @@ impl Leader {
     /// How long a round for reads may wait for the voters that are asked first, unless they are no majority. Each further
     /// follower would cost two messages and a wake-up. Safety depends on none of this.
     fn wait_for_asked(&self) -> Option<Span> {
-        let asked = || self.voters().filter(|peer| peer.is_asked);
-        let are_enough = 1 + asked().count() >= quorum::majority(1 + self.voters().count());
-        let round_trip = asked().filter_map(|peer| peer.pacing.round_trip()).max().unwrap_or(Span::ZERO);
+        let asked = self.voters().filter(|peer| peer.is_asked).count();
+        let are_enough = 1 + asked >= quorum::majority(1 + self.voters().count());
+        // With its own round trip, a voter that has become slow would always be in time.
+        let round_trip = self.voters().filter_map(|peer| peer.pacing.round_trip()).min().unwrap_or(Span::ZERO);
         are_enough.then(|| round_trip.times(limits::ASKED_ROUND_TRIPS).max(Span::millis(limits::ASKED_WAIT_MS_MIN)))
     }
 }
@@ -137,24 +138,38 @@ impl Raft {
     }
 
     /// Handles a follower's request for a read index, which is in this node's term.
-    ///
-    /// The request shows that its sender was in this term after its reads had arrived, which is all that an echo shows.
-    /// If the two nodes are a majority, those reads need no round. The request may be old, so it confirms no others.
-    pub(super) fn peer_asks_read_index(&mut self, now: Time, (from, disk): (NodeId, Incarnation), context: u64) {
-        let configuration = self.configuration();
-        let is_voter = sabotage!(AnyRequestIsEcho, configuration.is_voter(from) && self.counts(from, disk), true);
-        let is_confirmed = is_voter && quorum::majority(configuration.voters.len()) <= 2 && self.may_grant_reads();
+    pub(super) fn peer_asks_read_index(&mut self, from: NodeId, disk: Incarnation, context: u64) {
         match &mut self.role {
-            Role::Leader(_) if is_confirmed => {
+            Role::Leader(leader) if !leader.reads.is_full() => {
+                leader.reads.arrived.push(Reader::Peer(from, disk, context));
+            }
+            _ => self.send(from, Message::ReadIndexReply { context, index: None }),
+        }
+    }
+
+    /// Leader: answers the requests of voters without a round, if two voters are a majority.
+    ///
+    /// A request shows that its sender was in this term after its reads had arrived, which is all that an echo shows.
+    /// It may be old, so it confirms no other reads.
+    fn grant_requests_of_voters(&mut self, now: Time) {
+        let Role::Leader(leader) = &mut self.role else { return };
+        let mut arrived = std::mem::take(&mut leader.reads.arrived);
+        arrived.retain(|&reader| {
+            let Reader::Peer(from, disk, _) = reader else { return true };
+            let is_voter = self.configuration().is_voter(from) && self.counts(from, disk);
+            let is_confirmed = sabotage!(AnyRequestIsEcho, is_voter, true) && self.majority() <= 2;
+            if is_confirmed {
                 sabotage!(RequestEchoesRound: {
                     while let Some((index, reader)) = self.next_confirmed(Round(u64::MAX)) {
                         self.grant(now, reader, index);
                     }
                 });
-                self.grant(now, Reader::Peer(from, context), self.commit);
+                self.grant(now, reader, self.commit);
             }
-            Role::Leader(leader) if !leader.reads.is_full() => leader.reads.arrived.push(Reader::Peer(from, context)),
-            _ => self.send(from, Message::ReadIndexReply { context, index: None }),
+            !is_confirmed
+        });
+        if let Role::Leader(leader) = &mut self.role {
+            leader.reads.arrived = arrived;
         }
     }
 
@@ -181,6 +196,9 @@ impl Raft {
     /// arrive during that wait share the next round, so higher load means more reads per round instead of more rounds.
     pub(super) fn begin_round_if_due(&mut self, now: Time) {
         let may_grant = self.may_grant_reads();
+        if may_grant {
+            self.grant_requests_of_voters(now);
+        }
         let (heartbeat, timeout) = (self.settings.tuning.heartbeat, self.settings.tuning.election_timeout_min);
         let (commit, span) = (self.commit, self.lease_span());
         let Role::Leader(leader) = &mut self.role else { return };
@@ -241,7 +259,7 @@ impl Raft {
     fn grant(&mut self, now: Time, reader: Reader, index: Index) {
         match (reader, &mut self.role) {
             (Reader::Local(token), _) => self.reads_done.push(ReadState { token, result: Ok(index) }),
-            (Reader::Peer(to, context), Role::Leader(leader)) => {
+            (Reader::Peer(to, _, context), Role::Leader(leader)) => {
                 if let Some(progress) = leader.progress(to) {
                     progress.hasten_commit_notice(now, index);
                 }

@@ -324,3 +324,34 @@ fn a_followers_read_does_not_wait_for_the_notice_of_a_commit_c18() {
     net.settle();
     assert_eq!((net.answer(1, token).expect("answered").result, net.commit(1)), (Ok(id.index), id.index.0));
 }
+
+/// The replica notices an outage after it has stepped the messages that have waited meanwhile.
+#[test]
+fn a_request_that_confirms_itself_waits_for_the_count_of_an_outage_c366() {
+    let mut net = ready_leader();
+    net.call(0, |raft, now| {
+        raft.step(now, message_input(1, 0, 1, Message::ReadIndex { context: 7 }));
+        raft.grant_reads_from(Index(2));
+    });
+    assert!(!net.mail(1).iter().any(|envelope| matches!(envelope.message, Message::ReadIndexReply { .. })));
+    net.propose(0, "x").expect("it leads");
+    net.settle();
+    net.send(1, 0, 1, reply(round(&net, 1), 2));
+    let answer = Message::ReadIndexReply { context: 7, index: Some(Index(2)) };
+    assert!(net.mail(1).iter().any(|envelope| envelope.message == answer));
+}
+
+#[test]
+fn a_follower_that_has_become_slow_does_not_set_the_wait_for_itself_c18() {
+    let mut net = ready_leader();
+    net.read(0);
+    net.send(2, 0, 1, reply(round(&net, 2), 1));
+    net.run(HB);
+    net.send(1, 0, 1, reply(round(&net, 1), 1));
+    net.run(Span::millis(30));
+    net.send(2, 0, 1, reply(round(&net, 2), 1));
+    net.read(0);
+    assert!(round(&net, 1) < round(&net, 2), "only node 2 is asked");
+    net.run(Span::millis(raftkv_raft::limits::ASKED_WAIT_MS_MIN));
+    assert_eq!(round(&net, 1), round(&net, 2));
+}
