@@ -17,7 +17,7 @@ import command_rows  # noqa: F401
 import native_rows  # noqa: F401
 import redis_rows  # noqa: F401
 from limits import LIMITS
-from measuring import WAIT_GOAL_MS, Cost, measure
+from measuring import STOP_SIGNALS, WAIT_GOAL_MS, Cost, measure
 from ports import Refused
 from rows import ROWS, Row
 
@@ -115,11 +115,12 @@ def parse_arguments() -> tuple[str, list[Row], bool]:
     arguments = parser.parse_intermixed_args()
     if not os.path.isfile(arguments.program) or not os.access(arguments.program, os.X_OK):
         parser.error(f"{arguments.program} is no program")
-    rows = sorted(LIMITS if arguments.limits else ROWS, key=lambda row: INTERFACES.index(row.interface))
+    rows = known = sorted(LIMITS if arguments.limits else ROWS, key=lambda row: INTERFACES.index(row.interface))
     for word in arguments.words:
         rows = [row for row in rows if word.lower() in f"{row.interface} {row.name}".lower()]
     if not rows:
-        parser.error(f"no row has {' and '.join(map(repr, arguments.words))} in its interface or name")
+        print("\n".join(f"{row.interface:8}{row.name}" for row in known), file=sys.stderr)
+        parser.error(f"none of these rows has {' and '.join(map(repr, arguments.words))}")
     needs = {"etcd": ["etcd"], "Redis": ["redis-server"], "command": ["etcdctl", "time"]}
     programs = {name for row in rows for part in (row.other, row.interface) for name in needs.get(part or "", [])}
     if not arguments.limits and (missing := sorted(name for name in programs if not shutil.which(name))):
@@ -150,8 +151,9 @@ def run(program: str, row: Row, place: str) -> Result:
 def main() -> int:
     program, rows, prints_json = parse_arguments()
     signal.signal(signal.SIGALRM, time_out)
-    # Both signals end the run through the blocks that stop the servers.
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    # These signals end the run through the blocks that stop the servers.
+    for stop in STOP_SIGNALS:
+        signal.signal(stop, signal.default_int_handler)
     # Some rows have a thousand connections.
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
     if not prints_json:
@@ -177,3 +179,6 @@ if __name__ == "__main__":
         sys.exit(main())
     except KeyboardInterrupt:
         sys.exit(130)
+    except BrokenPipeError:
+        # An ordinary exit would flush the output, and fail again.
+        os._exit(141)

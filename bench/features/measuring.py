@@ -2,6 +2,7 @@
 import contextlib
 import itertools
 import multiprocessing
+import signal
 import statistics
 import time
 from collections.abc import Iterator
@@ -20,6 +21,7 @@ ROUNDS_S = 1.5
 # etcd commits its writes to its file every 100 ms. Those of a preparation must not count for the work after it.
 COMMIT_S = 0.11
 READER_PAUSE_S, WRITER_PAUSE_S = 0.002, 0.005
+STOP_SIGNALS = signal.SIGHUP, signal.SIGINT, signal.SIGTERM
 WAIT_GOAL_MS = 10
 
 
@@ -160,6 +162,8 @@ def bystanders(store: Store) -> Iterator[list[float]]:
 
 def stand_by(store: Store, is_writer: bool, parent: Connection) -> None:
     """Makes small requests until the parent asks for the longest wait."""
+    for number in STOP_SIGNALS:
+        signal.signal(number, signal.SIG_DFL)
     request, longest = small_request(store, is_writer), 0.0
     request()
     parent.send("ready")

@@ -61,6 +61,10 @@ const LOADS: [&str; 3] = ["update", "put", "get"];
 const WIDTHS: [&str; 4] = ["1", "64", "256", "64x16"];
 
 impl Args {
+    fn asks_follower(&self, peer: Peer) -> bool {
+        self.follower && matches!(peer, Peer::RaftkvGrpc | Peer::Etcd)
+    }
+
     fn loads(&self) -> Vec<Shape> {
         if !self.loads.is_empty() {
             return self.loads.clone();
@@ -102,7 +106,10 @@ pub(crate) fn run(args: &Args, timeout: Duration) -> io::Result<Output> {
             peers.push(*peer);
         }
     }
-    let versions = Peer::versions(&peers)?;
+    let mut versions = Peer::versions(&peers)?;
+    for (_, version) in peers.iter().zip(&mut versions).filter(|(peer, _)| args.asks_follower(**peer)) {
+        version.push_str(", at a follower");
+    }
     let mut budget = RetryBudget(Duration::from_secs_f64(args.retry_budget));
     let mut compared = Vec::new();
     for shape in args.loads() {
@@ -139,7 +146,7 @@ fn measure(peer: Peer, load: &Load, args: &Args, timeout: Duration) -> io::Resul
         cluster.check_keys(load.keys)?;
     }
     let mut target = cluster.target()?;
-    if args.follower && matches!(peer, Peer::RaftkvGrpc | Peer::Etcd) {
+    if args.asks_follower(peer) {
         target.endpoints.addresses.swap(0, 1);
     }
     load.measure_once(&target)
