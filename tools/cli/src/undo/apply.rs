@@ -186,7 +186,12 @@ impl<'u, 'a> Applier<'u, 'a> {
                     self.complete(std::mem::take(&mut stage))?;
                     self.undo.cluster.wait(order::PAUSE);
                 }
+                // The writes of other clients wait for all transactions in flight.
+                let is_large = batch.len() > 1;
                 stage.push(batch);
+                if is_large {
+                    self.complete(std::mem::take(&mut stage))?;
+                }
             }
             self.complete(stage)?;
             self.plan.mark_done(&Vec::from_iter(std::mem::take(&mut self.revisions)))?;
