@@ -86,10 +86,11 @@ impl Directory {
             Err(_) => {}
             Ok(()) => notation::sync_directory(&self.0)?,
         }
-        let mut file = tempfile::Builder::new().suffix(PARTIAL).tempfile_in(line)?;
-        io::copy(contents, &mut file)?;
-        file.as_file().sync_all()?;
-        file.persist(path)?;
+        let (file, partial) = tempfile::Builder::new().suffix(PARTIAL).tempfile_in(line)?.into_parts();
+        let mut out = notation::LargeFile::new(file);
+        io::copy(contents, &mut out)?;
+        out.file.sync_all()?;
+        partial.persist(path)?;
         notation::sync_directory(line)
     }
 }

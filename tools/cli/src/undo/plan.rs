@@ -321,7 +321,7 @@ impl Spool {
     fn copy_to(self, file: File, origin: &Origin, tally: &Tally) -> io::Result<()> {
         let mut spool = BufReader::new(self.file.expect("a dry run saves nothing").into_inner()?);
         let mut back = self.back.expect("a dry run saves nothing").into_inner()?;
-        let mut out = BufWriter::with_capacity(BUFFER_BYTES, file);
+        let mut out = BufWriter::with_capacity(BUFFER_BYTES, notation::LargeFile::new(file));
         out.write_all(MAGIC)?;
         out.write_all(&[back.stream_position()?, 0, 0, 0].map(u64::to_le_bytes).concat())?;
         put_record(&mut out, &serde_json::to_vec(&(origin, tally))?)?;
@@ -337,7 +337,7 @@ impl Spool {
         } else {
             io::copy(&mut spool, &mut out)?;
         }
-        out.into_inner()?.sync_all()
+        out.into_inner()?.file.sync_all()
     }
 }
 
@@ -501,7 +501,7 @@ fn in_order(spool: &mut BufReader<File>, namespace: Option<&[u8]>) -> io::Result
     Ok(order::offsets(items, held_back))
 }
 
-fn put_record(out: &mut BufWriter<File>, record: &[u8]) -> io::Result<()> {
+fn put_record(out: &mut impl io::Write, record: &[u8]) -> io::Result<()> {
     out.write_all(&(record.len() as u32).to_le_bytes())?;
     out.write_all(&Entry::checksum(record).to_le_bytes())?;
     out.write_all(record)

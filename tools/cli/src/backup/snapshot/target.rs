@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use base::exit_code;
+use notation::LargeFile;
 use protocol::reply::Effect;
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
@@ -32,7 +33,7 @@ pub(super) enum Target {
         path: PathBuf,
         /// The temporary path. The file is locked while it is written.
         partial: PathBuf,
-        file: File,
+        out: LargeFile,
         /// Whether the file has got its final path. Another save may then have the temporary one.
         is_renamed: Arc<AtomicBool>,
     },
@@ -50,6 +51,10 @@ enum Lock {
 }
 
 impl Target {
+    fn file(path: PathBuf, partial: PathBuf, file: File) -> Target {
+        Target::File { path, partial, out: LargeFile::new(file), is_renamed: Arc::default() }
+    }
+
     /// Opens the destination; `-` means standard output.
     pub(super) fn open(path: &Path) -> Result<Target, Report> {
         if path == Path::new("-") {
@@ -69,7 +74,7 @@ impl Target {
         let path = notation::behind_links(path).map_err(|error| not_written(path, &error))?;
         let partial = with_suffix(&path, PARTIAL);
         match open_partial(&path) {
-            Ok(Some((partial, file))) => Ok(Target::File { path, partial, file, is_renamed: Arc::default() }),
+            Ok(Some((partial, file))) => Ok(Target::file(path, partial, file)),
             Ok(None) => {
                 Err(Report::local(format!("`{}` is being written by another save", partial.display()), Effect::None))
             }
@@ -91,7 +96,7 @@ impl Target {
             Ok(Lock::Taken | Lock::Unsupported) => path.try_exists().map(|exists| !exists),
             Err(error) => Err(error),
         };
-        let target = Target::File { path: path.to_owned(), partial, file, is_renamed: Arc::default() };
+        let target = Target::file(path.to_owned(), partial, file);
         if matches!(is_free, Ok(true)) {
             return Ok(Some(target));
         }
@@ -106,7 +111,7 @@ impl Target {
                 *is_empty = false;
                 file.write_all(bytes).map_err(|error| not_piped(&error))
             }
-            Target::File { partial, file, .. } => file.write_all(bytes).map_err(|error| not_written(partial, &error)),
+            Target::File { partial, out, .. } => out.write_all(bytes).map_err(|error| not_written(partial, &error)),
         }
     }
 
@@ -114,8 +119,8 @@ impl Target {
     pub(super) fn restart(&mut self) -> Result<bool, Report> {
         match self {
             Target::Pipe { is_empty, .. } => Ok(*is_empty),
-            Target::File { partial, file, .. } => {
-                empty(file).map_err(|error| not_written(partial, &error))?;
+            Target::File { partial, out, .. } => {
+                empty(&out.file).map_err(|error| not_written(partial, &error))?;
                 Ok(true)
             }
         }
@@ -125,9 +130,9 @@ impl Target {
     pub(super) fn finish(&mut self) -> Result<(), Report> {
         match self {
             Target::Pipe { file, .. } => data::settle(file).map_err(|error| not_piped(&error)),
-            Target::File { path, partial, file, is_renamed } => {
+            Target::File { path, partial, out, is_renamed } => {
                 let dir = path.parent().filter(|dir| *dir != Path::new("")).unwrap_or(Path::new("."));
-                let named = file.sync_all().and_then(|()| std::fs::rename(&*partial, &*path));
+                let named = out.file.sync_all().and_then(|()| std::fs::rename(&*partial, &*path));
                 named.map_err(|error| not_written(path, &error))?;
                 is_renamed.store(true, Ordering::Relaxed);
                 notation::sync_directory(dir).map_err(|error| not_durable(path, &error))
