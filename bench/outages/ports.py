@@ -1,1 +1,1 @@
-../growth/ports.py
+../features/ports.py
