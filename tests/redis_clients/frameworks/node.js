@@ -3,7 +3,8 @@ const assert = require("node:assert/strict");
 const { once } = require("node:events");
 const { test } = require("node:test");
 
-const { RedisStore: SessionStore } = require("connect-redis");
+// This package has only an export for `import`, which ignores NODE_PATH.
+const { RedisStore: SessionStore } = require(`${process.env.NODE_PATH}/connect-redis/dist/connect-redis.js`);
 const express = require("express");
 const { rateLimit } = require("express-rate-limit");
 const session = require("express-session");
