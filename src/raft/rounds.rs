@@ -150,7 +150,7 @@ impl Raft {
     /// Leader: answers the requests of voters without a round, if two voters are a majority.
     ///
     /// A request shows that its sender was in this term after its reads had arrived, which is all that an echo shows.
-    /// It may be old, so it confirms no other reads.
+    /// The request may be old, so it confirms no other reads.
     fn grant_requests_of_voters(&mut self, now: Time) {
         let Role::Leader(leader) = &mut self.role else { return };
         let mut arrived = std::mem::take(&mut leader.reads.arrived);

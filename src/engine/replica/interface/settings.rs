@@ -70,7 +70,7 @@ pub struct Seen {
     pub start: Start,
 }
 
-/// What a node keeps across a restart to measure an outage (C-366). Both numbers are milliseconds.
+/// The record with which a node measures an outage after a restart (C-366). Both numbers are milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClockRecord {
     /// See [`protocol::downtime::Estimate::logged_offset`].
