@@ -12,6 +12,5 @@ pub mod marks;
 pub mod metrics;
 pub mod pool;
 pub mod random;
-pub mod sabotage;
 pub mod seccomp;
 pub mod time;

@@ -17,7 +17,6 @@ use std::path::Path;
 use base::disk::{Disk, Failed};
 use base::exit::{self, StartError};
 use base::limits::MEMBERS_MAX;
-use base::sabotage;
 use engine::node::enrolment;
 pub use engine::replica::{Enrolment, Token};
 use engine::replica::{InitialFlags, Intent, REMOVED_FOR_DEPLOYERS};
@@ -102,7 +101,7 @@ pub fn prepare(
     }
     directory.finish_swap()?;
     let read = || enrolment::read(disk, dir);
-    let has_acted = sabotage!(ForcedAgain, read()?.is_some_and(|record| record.is_forced), false);
+    let has_acted = read()?.is_some_and(|record| record.is_forced);
     let is_force_due = flags.forces_new_cluster && !has_acted;
     // An attempt that ended before its swap may have run as another user, and must not stop an ordinary start.
     match directory.staging().delete() {
@@ -157,8 +156,6 @@ fn decide(flags: &Flags, stored: Option<Enrolment>, found: &Found, is_set_aside:
     let meta = if let Found::Meta(meta) = found { Some(meta) } else { None };
     let has_cluster = meta.is_some_and(|meta| meta.identity.is_some());
     let has_had_data = has_cluster || is_set_aside || matches!(found, Found::Damage);
-    let stored =
-        sabotage!(FlagsOutrankDirectory, stored.clone(), stored.filter(|it| has_had_data || it.place.is_some()));
     let mut record = stored.unwrap_or_else(|| if has_had_data { Enrolment::default() } else { flags.first_record() });
     let mut founding = None;
     match meta {

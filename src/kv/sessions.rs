@@ -17,7 +17,6 @@ mod step_results;
 use std::sync::Arc;
 
 use base::pool::{CountedHeap, CowVec};
-use base::sabotage;
 use protocol::{Index, LogTime, Sequence, SessionId, UserId};
 
 use super::digest;
@@ -329,7 +328,7 @@ impl Sessions {
         let result = self.open.update(number_of(origin.session), |session, heap| {
             self.digest = self.digest.wrapping_sub(session.hash());
             Self::renew(&mut self.leases, session, origin.log_time);
-            let result = match sabotage!(NoDedupe, session.kept(sequence), None) {
+            let result = match session.kept(sequence) {
                 Some(executed) => {
                     self.counts.repeated += 1;
                     (executed, session.step_results.of(sequence))

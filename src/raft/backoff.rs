@@ -7,7 +7,6 @@
 //! Only the wait that follows a vote, and a leader's quorum check, are stretched. A follower's wait for its leader and
 //! the retry of a PreVote are not, so neither failover nor a node that was cut off becomes slower.
 
-use base::sabotage;
 use base::time::{Span, Time};
 use protocol::Round;
 
@@ -30,7 +29,6 @@ pub(super) struct Backoff {
 
 impl Backoff {
     pub(super) fn double(&mut self) {
-        sabotage!(NoBackoff: { return });
         base::mark!("raft: backed off");
         self.doublings = DOUBLINGS_MAX.min(self.doublings + 1);
         self.timed_round = None;

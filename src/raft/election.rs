@@ -1,6 +1,5 @@
 //! Elections: PreVote, votes, timers, and the early election after a lost connection to the leader (C-15). Paper section 5.2, thesis 9.6.
 
-use base::sabotage;
 use base::time::{Span, Time};
 use protocol::format::HardState;
 use protocol::message::{Capacity, Message};
@@ -222,19 +221,19 @@ impl Raft {
     /// node's, by its last term and then by its length. Every majority has a node with each committed entry, so the
     /// winner has them all. A short copy compares with the end that its log once had (C-280).
     fn up_to_date(&self, last: EntryId) -> bool {
-        sabotage!(VoteForShorterLog, last >= self.worst_electable(), true)
+        last >= self.worst_electable()
     }
 
     /// Whether this node may vote for itself. Every node may, except a short copy (C-280), and the member of a pair
     /// that has missed a time alone (C-389).
     pub(super) fn is_electable(&self) -> bool {
-        self.up_to_date(self.log.last()) && sabotage!(OutdatedCampaigns, self.missed_time_alone().is_none(), true)
+        self.up_to_date(self.log.last()) && self.missed_time_alone().is_none()
     }
 
     /// Whether this node may vote for another one, whose log ends at `last`. In a pair, that log must also have any
     /// time alone that the witness shows (C-389).
     fn may_vote_for(&self, last: EntryId, is_transfer: bool) -> bool {
-        let has_time_alone = sabotage!(OutdatedVotes, Some(last) >= self.missed_time_alone(), true);
+        let has_time_alone = Some(last) >= self.missed_time_alone();
         self.up_to_date(last) && has_time_alone && (is_transfer || !self.awaits_inspection())
     }
 
@@ -473,7 +472,7 @@ impl Raft {
             }
         } else if self.should_yield(now) {
             base::mark!("raft: stepped down because others have more capacity");
-        } else if sabotage!(HungDiskLeads, self.leave_for_disk(now), false) {
+        } else if self.leave_for_disk(now) {
             base::mark!("raft: stepped down because the disk hangs");
         } else {
             return;
@@ -484,7 +483,7 @@ impl Raft {
     /// The quorum is lost a timeout after the last time by which a majority had been in contact.
     fn quorum_lost_at(&self, leader: &Leader) -> Time {
         let contacted = quorum::committed_with(Time::NEVER, leader.voters().map(|peer| peer.contacted));
-        sabotage!(NoStepDown, contacted + self.quorum_timeout(), Time::NEVER)
+        contacted + self.quorum_timeout()
     }
 
     /// When [`Raft::tick_leader`] is next due. The disk has no deadline, because each heartbeat checks it.

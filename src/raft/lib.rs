@@ -107,12 +107,6 @@
 //! The followers learn of the commit with the leader's next message. A read needs no entry: [`Input::Read`] yields the
 //! index that the node must have applied before it answers. A follower gets that index from the leader.
 //!
-//! # Planted bugs
-//!
-//! Read `sabotage!(Name, correct, broken)` as `correct`, and skip `sabotage!(Name: { .. })`. A test can switch the
-//! broken variant on, to show that the simulator notices when that rule is violated. A release build has only the
-//! correct code. [`base::sabotage`](mod@base::sabotage) lists the bugs.
-//!
 //! # Modules
 //!
 //! This file has the state, and dispatches the inputs. Read `ready`, `election` and `replication` next. The rules that
@@ -135,7 +129,7 @@
 //! | `backoff`, `contact`, `pacing` | ours | Timers and windows for slow disks and narrow links. |
 //! | `capacity`, `fitness`, `slow_leader`, `stalls` | ours | Members whose disks are full, slow or hung. |
 //! | `succession` | ours | The voter that should lead next. |
-//! | `limits`, `memory_usage`, `random`, `planted_bugs` | ours | Constants, and aids for tests. |
+//! | `limits`, `memory_usage`, `random` | ours | Constants, and aids for tests. |
 #![forbid(unsafe_code)]
 
 mod backoff;
@@ -150,8 +144,6 @@ mod membership;
 mod memory_usage;
 mod pacing;
 mod pair;
-#[cfg(debug_assertions)]
-mod planted_bugs;
 mod progress;
 pub mod quorum;
 mod random;
@@ -169,7 +161,6 @@ mod transfer;
 
 use std::collections::{BTreeSet, VecDeque};
 
-use base::sabotage;
 use base::time::{Span, Time};
 use protocol::format::HardState;
 use protocol::message::{Envelope, Message};
@@ -452,7 +443,7 @@ impl Raft {
         let hard_state = short_copy.as_ref().map_or(hard_state, |copy| copy.raise(hard_state, settings.id));
         let (configuration, changes) = (recovered.configuration.clone(), recovered.changes.clone());
         let growth = recovered.growth;
-        let commit = sabotage!(CommitForgotten, recovered.commit, Index(0)).max(applied.id.index);
+        let commit = recovered.commit.max(applied.id.index);
         let refusal = Refusal::new(recovered.is_refusing);
         let log = Log::new(recovered);
         assert_eq!(log.term_at(applied.id.index), Some(applied.id.term), "the state machine is at a place in the log");
@@ -866,11 +857,7 @@ impl Raft {
         let mut entries = self.spare();
         self.log.pass_to_disk(sequence, now, &mut entries);
         let append = Append {
-            hard_state: changed.then_some(sabotage!(
-                VoteNotPersisted,
-                self.hard_state,
-                HardState { vote: None, ..self.hard_state }
-            )),
+            hard_state: changed.then_some(self.hard_state),
             base,
             level: self.configuration().level,
             entries,
@@ -879,7 +866,7 @@ impl Raft {
             waiting: std::mem::take(&mut self.waiting),
             ..Append::empty(sequence)
         };
-        Some(sabotage!(AnswerBeforeSync, append, self.answer_early(now, append)))
+        Some(append)
     }
 
     /// The number of appends that follow the newest hard state, while that is not durable.

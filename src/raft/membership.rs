@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
+use base::limits;
 use base::time::{Span, Time};
-use base::{limits, sabotage};
 use protocol::configuration::Configuration;
 use protocol::{Entry, EntryHeader, EntryId, EntryKind, Incarnation, Index, NodeId, Sequence};
 
@@ -49,7 +49,7 @@ impl Configurations {
     /// first, without whose vote nobody is elected.
     pub(super) fn settled_index(&self) -> Index {
         let superseded = self.configurations.iter().rev().nth(1).map_or(Index(0), |(index, _)| *index);
-        sabotage!(GrowthForgotten, superseded.max(self.growth), superseded)
+        superseded.max(self.growth)
     }
 
     /// The newest configuration at or below `commit`.
@@ -71,7 +71,7 @@ impl Configurations {
         let before = self.configurations.len();
         let kept = self.configurations.partition_point(|(at, _)| *at <= index);
         assert!(kept > 0, "what is committed stays");
-        self.configurations.truncate(sabotage!(ConfigurationOutlivesEntry, kept, before));
+        self.configurations.truncate(kept);
         kept < before
     }
 
@@ -178,8 +178,8 @@ impl Raft {
         if !self.is_leader() {
             return Err(ChangeRefused::NotLeader { leader: self.leader() });
         }
-        let is_settled = sabotage!(ChangeBeforeOwnCommit, self.has_committed_in_own_term(), true);
-        if !is_settled || !sabotage!(TwoChangesAtOnce, self.is_configuration_committed(), true) {
+        let is_settled = self.has_committed_in_own_term();
+        if !is_settled || !self.is_configuration_committed() {
             return Err(ChangeRefused::Busy);
         }
         self.fit_pairing(&mut configuration)?;
@@ -210,7 +210,7 @@ impl Raft {
         })?;
         self.membership.push(id.index, Arc::new(configuration), is_growth);
         if let (true, Role::Leader(leader)) = (is_growth, &mut self.role) {
-            leader.withheld = sabotage!(GrowthSentEarly, id.index, leader.withheld);
+            leader.withheld = id.index;
         }
         self.reconfigure(now);
         Ok(id)
@@ -243,7 +243,7 @@ impl Raft {
 
     /// Whether replies from `from` count. The configuration must list both its node id and its disk id, `incarnation` (C-30).
     pub(super) fn counts(&self, from: NodeId, incarnation: Incarnation) -> bool {
-        sabotage!(StrangersCount, self.configuration().names(from, incarnation), true)
+        self.configuration().names(from, incarnation)
     }
 
     /// Follower: updates the configurations once `entries` have been appended after index `end`. The append may have truncated the log at `end`.

@@ -7,7 +7,6 @@
 
 use std::collections::VecDeque;
 
-use base::sabotage;
 use base::time::{Span, Time};
 use protocol::{Index, Round};
 
@@ -61,7 +60,7 @@ impl Pacing {
 
     /// Whether further entries have to wait.
     pub(super) fn is_backlogged(&self) -> bool {
-        sabotage!(NoPacing, self.unreceived_bytes >= self.allowance || self.is_draining, false)
+        self.unreceived_bytes >= self.allowance || self.is_draining
     }
 
     pub(super) fn round_trip(&self) -> Option<Span> {

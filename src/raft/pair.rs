@@ -25,7 +25,6 @@
 //! although the one that was alone may have been replaced by a copy from their time as a pair. The holder therefore
 //! announces its *time alone* to the witness, and both members look for that before they hold an election.
 
-use base::sabotage;
 use base::time::Time;
 use protocol::configuration::{Configuration, Learner};
 use protocol::message::AppendEntries;
@@ -79,14 +78,13 @@ impl Pair {
 /// Whether a voter of `settled` can have been demoted by the time of `later` (C-387).
 pub(super) fn may_have_demoted(settled: &Configuration, later: &Configuration) -> bool {
     let (before, after) = (&settled.pairing, &later.pairing);
-    let has_had_ticket = after.epoch > before.epoch || after.epoch == before.epoch && before.is_armed;
-    sabotage!(AnyDemotionFollows, has_had_ticket, true)
+    after.epoch > before.epoch || after.epoch == before.epoch && before.is_armed
 }
 
 impl Raft {
     /// The ticket that this node may claim now (C-380, C-383).
     pub fn claimable_ticket(&self) -> Option<Ticket> {
-        let is_current = sabotage!(CopyClaims, self.pair.is_current, true);
+        let is_current = self.pair.is_current;
         let is_durable = self.membership.index() <= self.log.durable();
         let could_lead = self.is_voter() && !self.timers.is_withdrawn && self.is_electable();
         self.configuration().pairing.ticket().filter(|_| is_current && is_durable && could_lead)
@@ -132,7 +130,7 @@ impl Raft {
         let configuration = self.configuration();
         let witness = configuration.pairing.witness.as_ref()?;
         let is_alone = configuration.voters.len() == 1 && self.is_voter() && !configuration.learners.is_empty();
-        let must_check = sabotage!(CopyLeadsAlone, is_alone && !self.pair.is_current, false);
+        let must_check = is_alone && !self.pair.is_current;
         must_check.then(|| Ticket { witness: witness.id, epoch: configuration.pairing.epoch.saturating_add(1) })
     }
 
@@ -162,7 +160,7 @@ impl Raft {
         let configuration = self.configuration();
         let pairing = &configuration.pairing;
         let is_alone = self.is_leader() && configuration.voters.len() == 1 && pairing.demoted.is_some();
-        let is_committed = sabotage!(AloneAnnouncedEarly, self.is_configuration_committed(), true);
+        let is_committed = self.is_configuration_committed();
         if !is_alone || !is_committed {
             return None;
         }
@@ -172,7 +170,7 @@ impl Raft {
 
     /// Whether this node neither campaigns nor votes, because the witness may show a time alone (C-389).
     pub fn awaits_inspection(&self) -> bool {
-        sabotage!(ElectionBeforeRead, self.pair.awaits_inspection && self.configuration().pairing.is_armed, false)
+        self.pair.awaits_inspection && self.configuration().pairing.is_armed
     }
 
     /// Begins that wait again, as a start does.
@@ -212,7 +210,7 @@ impl Raft {
     pub fn lost_time_alone(&self) -> Option<EntryId> {
         let Role::Leader(leader) = &self.role else { return None };
         let is_confirmed = leader.confirmed_round > self.pair.time_alone?.round?;
-        self.missed_time_alone().filter(|_| sabotage!(DeposedReportsLoss, is_confirmed, true))
+        self.missed_time_alone().filter(|_| is_confirmed)
     }
 
     /// Whether a change of the voters was refused since the last call, and so waits for the pair to be disarmed.
@@ -249,28 +247,23 @@ impl Raft {
     pub(super) fn use_ticket(&mut self, now: Time, ticket: Ticket) {
         self.pair.acts_at = Time::NEVER;
         let present = self.configuration().pairing.ticket();
-        if !sabotage!(AloneInAnyEpoch, present == Some(ticket), present.is_some()) {
+        if present != Some(ticket) {
             self.pair.ticket = None;
             return;
         }
         // The other member may still lead, and serve reads under a read lease (C-382).
-        if sabotage!(AloneDespitePromise, self.has_promised(now), false) {
+        if self.has_promised(now) {
             self.pair.acts_at = self.timers.promised_until;
             return;
         }
         if !self.may_campaign(now) || !self.is_electable() {
             return;
         }
-        sabotage!(AloneInSameTerm: {
-            if self.durable_hard_state == self.hard_state {
-                return self.lead_alone(now);
-            }
-        });
         // Any term in which this node has voted for itself will do, because the other member cannot have won it.
         match &mut self.role {
             Role::Candidate(campaign) if self.durable_hard_state == self.hard_state => {
                 // Clients may have been cut off, so the no-op must extend the leases (C-87).
-                campaign.is_transfer = sabotage!(AloneAsAfterTransfer, false, true);
+                campaign.is_transfer = false;
                 self.lead_alone(now);
             }
             Role::Candidate(_) => {}
@@ -297,7 +290,7 @@ impl Raft {
         let id = self.append_configuration(now, alone).expect("a new leader is not handing over");
         let Role::Leader(leader) = &mut self.role else { unreachable!("it has just begun to lead") };
         // A member with a demotion that its author has lost would neither campaign nor vote for the author (C-384).
-        leader.withheld = sabotage!(DemotionSentEarly, id.index, leader.withheld);
+        leader.withheld = id.index;
     }
 
     /// Leader: adapts the pairing of `next` to its members, and checks that it may follow the configuration in force
@@ -317,15 +310,11 @@ impl Raft {
         }
         // The other member can claim until it has stored the end of this epoch, so nothing may commit without it.
         if voters_changed(current, next) > 0 {
-            sabotage!(ArmedVotersChange: {
-                next.pairing.is_armed = false;
-                return Ok(());
-            });
             self.pair.has_refused_change = true;
             return Err(ChangeRefused::Armed);
         }
         let keeps_epoch = (before.epoch, &before.witness) == (next.pairing.epoch, &next.pairing.witness);
-        match sabotage!(ArmsWhileArmed, keeps_epoch, true) {
+        match keeps_epoch {
             true => Ok(()),
             false => Err(ChangeRefused::Armed),
         }

@@ -1,6 +1,5 @@
 //! Log replication: sending entries as a leader, accepting them as a follower, and committing them (paper sections 5.3 and 5.4).
 
-use base::sabotage;
 use base::time::{Span, Time};
 use protocol::message::{AppendEntries, AppendReply, Attachment, DigestCheck, Message, RejectHint};
 use protocol::{
@@ -311,7 +310,7 @@ impl Raft {
             // The reply acknowledges a round or an entry that this process never sent.
             // A learner may have followed a rolled-back node, so only a sole voter believes one (C-38).
             let is_believed = progress.votes || is_sole_voter;
-            if sabotage!(RollbackIgnored, reply.matched > last.index && is_believed, false) {
+            if reply.matched > last.index && is_believed {
                 leader.outrun_by = Some(from);
             }
             return;
@@ -357,12 +356,12 @@ impl Raft {
     /// Leader: commits up to the highest index that is durable on a majority, if that entry is of the current term (paper section 5.4.2).
     pub(super) fn commit_by_quorum(&mut self) {
         // The leader counts like any voter, with what it has synced. It sends entries before that (thesis 10.2.1).
-        let durable = sabotage!(LeaderCountsUnsynced, self.log.durable(), self.log.last().index);
+        let durable = self.log.durable();
         let Role::Leader(leader) = &mut self.role else { return };
         let on_majority = quorum::committed_with(durable, leader.voters().map(|peer| peer.matched));
         // An entry of an earlier term can be replaced although a majority has it, because a node with a later last
         // term may still win (paper figure 8). An entry of this term rules that out, and commits all before it.
-        let own_term_from = sabotage!(OldTermByCounting, leader.term_start, Index(0));
+        let own_term_from = leader.term_start;
         if on_majority < own_term_from || on_majority <= self.commit {
             return;
         }
@@ -460,7 +459,7 @@ impl Raft {
             follower.asked_span_us = follower.asked_span_us.max(append.lease_span_us);
         }
         // Entries after the verified ones may be an old leader's, so the commit index stops there (C-11, T-37).
-        let verified = sabotage!(CommitUnclamped, follower.matched, self.log.last().index);
+        let verified = follower.matched;
         self.commit = self.commit.max(append.commit.min(verified));
         self.heard_commit = self.heard_commit.max(append.commit);
         self.end_backoff_if_settled();
@@ -503,7 +502,7 @@ impl Raft {
         if !continues(append, self.hard_state.term) || !membership::are_valid(&append.entries) {
             return Accepted::Refused;
         }
-        match sabotage!(StaleAppendTruncates, self.first_new_entry(append), Ok(0)) {
+        match self.first_new_entry(append) {
             Err(what) => Accepted::Impossible(what),
             Ok(news) => {
                 self.take(now, append, news);
@@ -550,12 +549,12 @@ impl Raft {
         if self.durable_hard_state.term != self.hard_state.term {
             return;
         }
-        let durable = sabotage!(AckBeforeSync, self.log.durable(), self.log.last().index);
+        let durable = self.log.durable();
         let (queue_us, sync_us) = self.disk_us;
         let Role::Follower(follower) = &mut self.role else { return };
         let Some(leader) = follower.leader else { return };
         // The leader counts this index towards a majority, so it must survive a crash, and be the leader's own entry.
-        let matched = sabotage!(MatchAboveMatched, durable.min(follower.matched), durable);
+        let matched = durable.min(follower.matched);
         let has_news = (follower.round, matched) != (follower.reported_round, follower.reported_matched);
         if !std::mem::take(&mut follower.repeats_reply) && !has_news && follower.reject.is_none() {
             return;

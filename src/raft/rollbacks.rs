@@ -18,7 +18,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use base::sabotage;
 use base::time::{Span, Time};
 use protocol::configuration::{Configuration, RemovedDisk};
 use protocol::message::{AppendEntries, AppendReply, Attachment, Envelope, Message};
@@ -94,7 +93,7 @@ impl Progress {
     /// acknowledgement. Otherwise it could be an old rejection that arrived late.
     pub(super) fn is_rollback(&self, reply: &AppendReply) -> bool {
         let lacks = reply.reject.is_some_and(|reject| reject.rejected <= self.matched);
-        sabotage!(RollbackIgnored, lacks && reply.round > self.matched_in, false)
+        lacks && reply.round > self.matched_in
     }
 }
 
@@ -150,7 +149,7 @@ impl Raft {
                 named.any(|(id, chain)| (is_current || id.index <= append.commit) && self.excludes(id, Some(chain)))
             }
             Message::InstallSnapshot(offer) => {
-                let is_barred = sabotage!(RefusalForgotten, self.is_refusing() && is_current, false);
+                let is_barred = self.is_refusing() && is_current;
                 is_barred || self.excludes(offer.last, Some(offer.chain))
             }
             _ => return false,
@@ -201,7 +200,7 @@ impl Raft {
 
     /// Leader: sends a heartbeat with the first and the last entry of each compacted term, ahead of a snapshot's offer.
     pub(super) fn name_compacted_terms(&mut self, follower: NodeId) {
-        for previous in sabotage!(CompactedTermsUnnamed, Vec::from_iter(self.log.compacted_terms()), Vec::new()) {
+        for previous in Vec::from_iter(self.log.compacted_terms()) {
             let heartbeat = AppendEntries { heartbeat: true, previous, commit: Index(0), ..self.empty_append() };
             self.send(follower, Message::AppendEntries(heartbeat));
         }

@@ -3,7 +3,6 @@
 
 use std::collections::VecDeque;
 
-use base::sabotage;
 use base::time::{Span, Time};
 use protocol::message::Message;
 use protocol::{Incarnation, Index, LogTime, NodeId, Round};
@@ -87,11 +86,6 @@ impl Leader {
 
 impl Raft {
     pub(super) fn read(&mut self, token: u64) {
-        sabotage!(ReadWithoutRound: {
-            if self.is_leader() {
-                return self.reads_done.push(ReadState { token, result: Ok(self.commit) });
-            }
-        });
         match &mut self.role {
             Role::Leader(leader) if !leader.reads.is_full() => leader.reads.arrived.push(Reader::Local(token)),
             Role::Follower(Follower { leader: Some(_), forwarded, .. })
@@ -157,13 +151,8 @@ impl Raft {
         arrived.retain(|&reader| {
             let Reader::Peer(from, disk, _) = reader else { return true };
             let is_voter = self.configuration().is_voter(from) && self.counts(from, disk);
-            let is_confirmed = sabotage!(AnyRequestIsEcho, is_voter, true) && self.majority() <= 2;
+            let is_confirmed = is_voter && self.majority() <= 2;
             if is_confirmed {
-                sabotage!(RequestEchoesRound: {
-                    while let Some((index, reader)) = self.next_confirmed(Round(u64::MAX)) {
-                        self.grant(now, reader, index);
-                    }
-                });
                 self.grant(now, reader, self.commit);
             }
             !is_confirmed
@@ -372,7 +361,6 @@ impl LogClock {
 
     pub(super) fn advance(&mut self, now: Time) -> LogTime {
         let Span(elapsed) = if self.is_stopped { Span::ZERO } else { now.min(self.until).since(self.at) };
-        let elapsed = sabotage!(LogTimeCatchesUp, elapsed, elapsed + elapsed / 10);
         self.value_ns = self.value_ns.saturating_add(elapsed).min(self.ceiling_ns).max(self.value_ns);
         self.at = self.at.max(now);
         LogTime(self.value_ns / NS_PER_MS)

@@ -7,7 +7,6 @@
 //! If no log reaches the mark, that rule alone would block every election. A node that knows the last entries of all
 //! voters therefore accepts the best of them, because no voter has anything more to lose.
 
-use base::sabotage;
 use protocol::format::HardState;
 use protocol::{EntryId, Incarnation, NodeId};
 
@@ -68,7 +67,7 @@ impl Raft {
     /// The worst log for which this node votes.
     pub(super) fn worst_electable(&self) -> EntryId {
         let own = self.log.last();
-        let Some(copy) = sabotage!(ShortCopyVotes, &self.short_copy, &None) else { return own };
+        let Some(copy) = &self.short_copy else { return own };
         let best = self.other_voters().into_iter().try_fold(own, |best, voter| Some(best.max(copy.last_of(voter)?)));
         worst_electable(own, Some(copy.mark), best)
     }

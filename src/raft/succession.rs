@@ -22,7 +22,6 @@
 
 use std::cmp::Reverse;
 
-use base::sabotage;
 use base::time::Time;
 use protocol::NodeId;
 use protocol::format::Member;
@@ -206,7 +205,7 @@ impl Raft {
             return None;
         }
         let Fitness { disk, .. } = self.fitness(now, peer.id)?;
-        let slowness = sabotage!(SlownessIgnored, self.slowness(now, peer, &report), None);
+        let slowness = self.slowness(now, peer, &report);
         let service = match self.reported_suitability(peer.id) {
             Some(_) => Service {
                 may_be_across_freeze: false,
@@ -270,7 +269,7 @@ impl Raft {
         let is_cut_off = move |position, voter| {
             // This leader serves the voter, so the candidate cuts it off if it has no connection with it.
             if voter == self.settings.id || self.is_in_contact(now, voter) {
-                return sabotage!(PriorityIgnoresReach, unconnected.contains(position), false);
+                return unconnected.contains(position);
             }
             // A voter with another history would refuse the candidate too (C-284).
             if self.progress_of(voter).is_some_and(|peer| peer.has_refuted) {
@@ -278,7 +277,7 @@ impl Raft {
             }
             // This leader does not hear the voter. It runs if it calls any peer, and only that peer reaches it.
             let is_running = self.voting_peers().any(|peer| reach_of(peer.id).calling.contains(position));
-            sabotage!(SilenceIsCutLink, is_running && !calling.contains(position), candidate == self.settings.id)
+            is_running && !calling.contains(position)
         };
         let voters = self.configuration().voters.iter().map(|voter| voter.id).enumerate();
         voters.filter(move |(position, id)| *id != candidate && is_cut_off(*position, *id)).map(|(_, id)| id)
@@ -288,7 +287,7 @@ impl Raft {
     /// would accept writes that the snapshot for etcd lacks (C-314).
     fn stays_frozen(&self, now: Time) -> bool {
         let thawed = self.voting_peers().filter(|peer| self.is_thawed(peer.id) && self.is_in_contact(now, peer.id));
-        self.is_frozen && thawed.count() < sabotage!(ThawedMinorityLeads, self.majority(), 1)
+        self.is_frozen && thawed.count() < self.majority()
     }
 
     fn is_thawed(&self, member: NodeId) -> bool {

@@ -1,7 +1,6 @@
 //! Leadership transfer (C-39; thesis 3.10). The leader stops accepting writes, brings the target up to date, and makes it campaign at once.
 //! This takes a few round trips, whereas replacing a leader that disappears takes an election timeout.
 
-use base::sabotage;
 use base::time::{Span, Time};
 use protocol::message::Message;
 use protocol::{NodeId, Round};
@@ -94,7 +93,6 @@ impl Raft {
         let Role::Follower(follower) = &mut self.role else { return };
         if std::mem::take(&mut follower.has_timeout_now) && self.may_campaign(now) && self.is_electable() {
             base::mark!("raft: told to lead");
-            sabotage!(LeadsWhenTold: { return self.lead_at_once(now) });
             self.campaigns += 1;
             self.campaign(now, true);
         }

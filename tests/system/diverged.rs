@@ -1,6 +1,6 @@
 //! A real node that applies writes wrongly (C-43) stops and reports the index, refuses to start again, and rejoins after a good state
 //! is restored. The cluster keeps serving throughout.
-#![cfg(debug_assertions)]
+#![cfg(planted_bugs)]
 
 use crate::harness::{Cluster, LONG, Setup, raftkv, succeeded, text};
 

@@ -214,31 +214,32 @@ fn no_reply_leaves_before_two_syncs_that_cover_it_without_direct_io() {
     assert!(report.replies == 100 && report.early.is_empty(), "{report:?}");
 }
 
-#[cfg(debug_assertions)]
+#[cfg(planted_bugs)]
 mod sabotage {
+    use base::sabotage::{Bug, VARIABLE};
+
     use super::*;
 
-    fn broken(how: &str) -> TraceReport {
-        let setup = Setup { env: vec![("RAFTKV_SABOTAGE".to_owned(), how.to_owned())], ..Setup::default() };
+    fn assert_replies_are_early(bug: Bug) {
+        if !have_strace() {
+            return;
+        }
+        let setup = Setup { env: vec![(VARIABLE.to_owned(), bug.name().to_owned())], ..Setup::default() };
         // An early reply must overtake the sync even if its thread has to wait for a core.
-        trace_writes(&format!("strace-{how}"), 50, setup, 20 * SYNC_DELAY)
+        let report = trace_writes(&format!("strace-{}", bug.name()), 50, setup, 20 * SYNC_DELAY);
+        println!("{} of {} replies left early", report.early.len(), report.replies);
+        assert!(!report.early.is_empty(), "the order check cannot fail: {report:?}");
+        bug.record_found();
     }
 
     #[test]
     fn sabotage_a_dropped_sync_is_seen() {
-        if have_strace() {
-            let report = broken("drop-sync");
-            assert!(!report.early.is_empty(), "the order check cannot fail: {report:?}");
-        }
+        assert_replies_are_early(Bug::DropSync);
     }
 
     #[test]
     fn sabotage_an_early_answer_is_seen() {
-        if have_strace() {
-            let report = broken("answer-early");
-            println!("{} of {} replies left early", report.early.len(), report.replies);
-            assert!(!report.early.is_empty(), "the order check cannot fail: {report:?}");
-        }
+        assert_replies_are_early(Bug::AnswerEarly);
     }
 }
 

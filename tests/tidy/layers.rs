@@ -53,8 +53,8 @@ const REPLICA_LAYERS: &[&[&str]] = &[
     &["controls"],
 ];
 
-/// The modules that belong to no layer: a crate's root, and the planted bugs, which any module may use.
-const UNLAYERED: &[&str] = &["lib", "sabotage"];
+/// The modules that belong to no layer: a crate's root.
+const UNLAYERED: &[&str] = &["lib"];
 
 /// The code that uses no thread, clock, socket or file, and so may name nothing in [`IMPURE`].
 const PURE: &[&str] = &[

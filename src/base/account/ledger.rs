@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::{Account, LIGHT_BYTES, PREPAID_BYTES, SHARES, Share, Waiter};
-use crate::sabotage;
 
 /// A change of this many bytes is reported to the other threads at once, and not only at the end of the iteration.
 const UNREPORTED_BYTES_MAX: usize = 2 * LIGHT_BYTES;
@@ -295,7 +294,6 @@ impl Ledger {
 
     #[inline]
     fn add(&mut self, share: Share, change: isize) {
-        let change = sabotage!(RepliesNotCharged, change, if share == Share::Replies { 0 } else { change });
         let balance = &mut self.balances[share as usize];
         balance.unused -= change;
         balance.unreported += change;

@@ -16,7 +16,6 @@ mod copy_check;
 use std::collections::BTreeMap;
 use std::fmt;
 
-use base::sabotage;
 use base::time::{Span, Time};
 use protocol::NodeId;
 use protocol::format::{Hello, HelloReply, Member, Purpose, Refusal};
@@ -578,9 +577,6 @@ impl<K: Copy + Ord> Links<K> {
         }
         let connection = self.connections.get_mut(&key).expect("it is being opened");
         (connection.stage, connection.at, connection.hello) = (Stage::Up(node), now, Some(hello.clone()));
-        sabotage!(AddressUnchecked: {
-            replica.step(now, Input::Reached(hello.clone()));
-        });
         self.check_address(now, &hello);
         replica.step(now, Input::Connected(hello));
         if let Some(address) = dialled {

@@ -5,7 +5,6 @@ use std::fmt;
 use std::sync::Arc;
 
 use base::metrics::Counter;
-use base::sabotage;
 use base::time::{Span, Time};
 use kv::Restored;
 use log::info;
@@ -273,7 +272,7 @@ impl SnapshotFetcher {
     ) -> Result<Step, String> {
         // The check must precede the rename, because a start loads the newest snapshot that it finds.
         let is_forked = receiving.configuration().is_some_and(|later| !raft::can_follow(&wanted.settled, later));
-        if sabotage!(ForkedSnapshotTaken, is_forked, false) {
+        if is_forked {
             base::mark!("node: a snapshot of another history was refused");
             shared.inputs.push(Input::SnapshotRefuted(wanted.from));
             return Err("it lacks a membership change that is committed".to_owned());

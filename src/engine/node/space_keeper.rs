@@ -1,8 +1,8 @@
 //! Carries out the rule for disk space (C-41): measures the node's files a few times per second, lets the fallback
 //! and the spare files yield, and sends the replica its part of the plan.
 
+use base::disk;
 use base::time::{Span, Time};
-use base::{disk, sabotage};
 use log::debug;
 use protocol::Index;
 use protocol::disk::MemberVolume;
@@ -324,7 +324,7 @@ impl SpaceKeeper {
             worker.shared.remove_copy();
         }
         let is_in_the_way = plan.writes_need_space || self.read_back.is_some() || plan.is_fallback_too_large;
-        let must_yield = sabotage!(FallbackStays, self.usage.fallback > 0 && is_in_the_way, false);
+        let must_yield = self.usage.fallback > 0 && is_in_the_way;
         let may_yield = self.may_be_only_snapshot(newest, state, &worker.shared);
         if must_yield && may_yield && !has_yielded && self.read_back.is_none() {
             match ReadBack::begin(&worker.shared.snapshots, newest) {

@@ -15,7 +15,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use base::account::{LIGHT_BYTES, Ledger, Share, WATCH_BYTES};
-use base::sabotage;
 use kv::{Changes, Cursor, Gap, Pinned, Users};
 use protocol::reply::Reason;
 use protocol::watch::{self, Part, Start};
@@ -301,7 +300,7 @@ impl Watches {
             Start::State => (reading, Index(0)),
             // A revision that this cluster has not reached must come from another cluster.
             Start::After(revision) if revision > permitted => (reading, Index(0)),
-            Start::After(revision) => (Stage::Behind, sabotage!(WatchSkips, revision, permitted)),
+            Start::After(revision) => (Stage::Behind, revision),
         };
         // If a client reuses a request id, the newer watch replaces the older one.
         if let Some(old) = self.watches.remove(&id) {

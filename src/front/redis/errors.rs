@@ -152,7 +152,6 @@ pub(super) fn not_executed(reason: Reason) -> Halt {
 
 /// The error for a write whose outcome is unknown. The prefix is a plain ERR, after which no client retries (C-67).
 pub(super) fn unknown(reason: Reason) -> Halt {
-    base::sabotage!(UnknownIsLoading: { return not_executed(Reason::NoLeader); });
     Halt::failed(match reason {
         Reason::LeaderChanged => {
             "ERR outcome unknown: the leader was lost while the command was in flight; the command may have taken effect"

@@ -3,7 +3,6 @@
 //! A lease must not disappear before its keys do, so ordinary entries do not expire it. An overdue lease is removed by a dedicated
 //! entry (C-50), or by the next request sent in its session.
 
-use base::sabotage;
 use protocol::{LogTime, SessionId, UserId};
 
 use super::{Origin, Session, Sessions, is_shared, number_of};
@@ -98,8 +97,7 @@ impl Sessions {
 
     /// Renews a lease. Returns false if the lease does not exist or is overdue.
     pub(crate) fn keep_lease(&mut self, id: SessionId, log_time: LogTime) -> bool {
-        let is_alive =
-            self.lease(id).is_some_and(|lease| lease.expiry() >= sabotage!(OverdueSessionKept, log_time, LogTime(0)));
+        let is_alive = self.lease(id).is_some_and(|lease| lease.expiry() >= log_time);
         if is_alive {
             self.keep(Origin { session: id, log_time, ..Origin::default() });
         }

@@ -1,7 +1,6 @@
 //! The step results of a session's recent transactions, which are kept for retries (C-48).
 
 use base::pool::{CountedHeap, CowVec};
-use base::sabotage;
 use protocol::Sequence;
 
 use crate::transaction::Results;
@@ -67,7 +66,7 @@ impl StepResults {
     }
 
     pub(super) fn of(&self, sequence: Sequence) -> Option<Results> {
-        let found = self.results.iter().rev().find(|(kept, _)| sabotage!(CopyBringsNewest, *kept == sequence, true));
+        let found = self.results.iter().rev().find(|(kept, _)| *kept == sequence);
         found.map(|(_, results)| Results::from(&**results))
     }
 

@@ -5,7 +5,6 @@
 //! While the pin lasts, every record from its retained revision on is therefore unexpired, and no version that such a
 //! record created or superseded is unlinked.
 
-use base::sabotage;
 use protocol::Index;
 use protocol::configuration::RECORDED_LEVEL;
 use protocol::watch::Happened;
@@ -128,7 +127,7 @@ impl<'a> History<'a> {
 
     /// Returns the store revision: that of the last change, or the first revision of the history if that is later (C-81).
     pub fn store_revision(&self) -> Index {
-        sabotage!(StoreRevisionIsApplied, self.store_revision_at(Index(u64::MAX)), Index(self.state.revision()))
+        self.store_revision_at(Index(u64::MAX))
     }
 
     /// Returns the store revision as of the entry at `index`, but not less than the first revision of the history.
@@ -329,9 +328,7 @@ impl<'a> LoggedChange<'a> {
 
     /// Returns the change in the form that a snapshot stores, with its value.
     pub fn stored(&self) -> KeyChange<'a> {
-        let base = self
-            .previous()
-            .filter(|previous| sabotage!(SnapshotWithoutBase, previous.versioned.revision.0 < self.first, false));
+        let base = self.previous().filter(|previous| previous.versioned.revision.0 < self.first);
         let ends = self.version.ends();
         KeyChange { key: self.key(), what: self.what(), omitted: None, ends, base, seconds: self.seconds }
     }

@@ -1,6 +1,5 @@
 //! The readers' side: pinning a revision and reading at it.
 
-use base::sabotage;
 use protocol::Index;
 use protocol::request::ViewId;
 use protocol::transaction::Expiry;
@@ -253,10 +252,9 @@ impl Pinned<'_> {
         // If another list has replaced the pinned one, its views were opened after it became the root, so a reader that sees such a view
         // open also sees that root. The views of the pinned list are closed when it is replaced.
         let open = shared.views.is_open(view) && std::ptr::eq(shared.root(), self.state.list);
-        let revision = sabotage!(ViewShowsNewest, view.revision.0, self.state.revision);
         open.then(|| {
             let state = self.history().map_or(self.state, History::state);
-            ViewPinned { state: state.at(revision), snapshot_slot: snapshot_slot(view) }
+            ViewPinned { state: state.at(view.revision.0), snapshot_slot: snapshot_slot(view) }
         })
     }
 

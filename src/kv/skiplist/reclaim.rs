@@ -1,7 +1,5 @@
 //! The writer's steps that unlink and free old versions. The module docs of `skiplist` say when that is safe.
 
-use base::sabotage;
-
 use super::change_log::RELEASED;
 use super::list::{Retired, Unlinked, descend, free_unlinked};
 use super::node::{NodeRef, VersionRef, Wanted, prefetch_version};
@@ -134,7 +132,7 @@ impl Writer {
     /// Attaches `old` to a view that needs it, or else unlinks it. `old` must be directly below `by`, and `by` must be visible to all pins.
     fn hold_or_unlink(&mut self, node: NodeRef<'_>, by: VersionRef<'_>, old: VersionRef<'_>, visible: u64) {
         assert!(by.older() == Some(old), "a version is unlinked from the one above it");
-        let needing = sabotage!(ViewHoldsNothing, self.views.needing(old.revision(), by.revision()), None);
+        let needing = self.views.needing(old.revision(), by.revision());
         if let Some(place) = needing {
             let held = Held { node: node.pointer(), version: old.pointer() };
             self.views.hold(&self.shared.views, place, held, old.bytes(), self.epoch);

@@ -1,9 +1,8 @@
 //! Changes to the user table. Each change produces a new table or is refused as a whole.
 
-use base::sabotage;
 use protocol::command::Command;
 use protocol::password::PasswordHash;
-use protocol::roles::{AuthChange, Role};
+use protocol::roles::Role;
 use protocol::users::{Account, Grant, Rights, User, UserAction, UserChange, UserTable};
 use protocol::{Index, LogTime, UserId};
 
@@ -85,14 +84,10 @@ impl Users {
             Command::ChangeAuth(change) => draft.change_auth(self, change)?,
             _ => unreachable!("no other command changes users"),
         };
-        let keeps_permissions = match command {
-            Command::ChangeUsers(UserChange {
-                action: UserAction::AddToken(_) | UserAction::AddTokenWithTtl(..),
-                ..
-            }) => true,
-            Command::ChangeAuth(AuthChange::RevokePermission { .. }) => sabotage!(RoleKeepsPermission, false, true),
-            _ => false,
-        };
+        let keeps_permissions = matches!(
+            command,
+            Command::ChangeUsers(UserChange { action: UserAction::AddToken(_) | UserAction::AddTokenWithTtl(..), .. })
+        );
         let permissions = keeps_permissions.then(|| self.permissions.clone());
         let mut users = Users::of_draft(draft, permissions).ok_or(UsersRefusal::TooMany)?;
         if !users.have_administrator(self, by) {

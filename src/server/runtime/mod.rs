@@ -139,8 +139,6 @@ fn start(mut config: Config, hooks: &Hooks) -> Result<Server, StartError> {
         system::forbid_core_dumps().map_err(refused).map_err(cannot_start)?;
     }
     let files = system::raise_file_limit();
-    #[cfg(debug_assertions)]
-    arm_sabotage();
     // This also sets the allocator's limits, which must hold while the snapshot is loaded.
     memory::spawn(config.budgets).map_err(cannot_start)?;
     let supervisor = Arc::new(Supervisor::from_environment());
@@ -322,15 +320,4 @@ fn listen_admin(config: &Config) -> Result<Option<Listeners>, StartError> {
 
 fn cannot_start(error: io::Error) -> StartError {
     StartError { exit_code: exit::IO, text: format!("cannot start: {error}") }
-}
-
-/// Enables the deliberate bug that `RAFTKV_SABOTAGE` names, to check that tests detect it. Debug builds only.
-#[cfg(debug_assertions)]
-fn arm_sabotage() {
-    use base::sabotage::{Bug, arm_everywhere};
-    let name = std::env::var("RAFTKV_SABOTAGE").unwrap_or_default();
-    if let Some(bug) = Bug::named(&name) {
-        arm_everywhere(bug);
-        logging::write_stderr(format_args!("SABOTAGED ({name}): {} on purpose", bug.breaks()));
-    }
 }

@@ -1,7 +1,6 @@
 //! Measures the snapshot files, and gives up all but one after that one has been read back (C-41).
 
 use base::disk::Disk;
-use base::sabotage;
 use kv::snapshot::Piece;
 use protocol::Index;
 
@@ -34,7 +33,7 @@ impl ReadBack {
         if snapshots.newest_good() != Some(self.summary) {
             return Ok(Progress::Abandoned);
         }
-        let is_whole = sabotage!(FallbackYieldsUnread, matches!(self.reader.next()?, Piece::End(_)), true);
+        let is_whole = matches!(self.reader.next()?, Piece::End(_));
         Ok(if is_whole { Progress::Done(()) } else { Progress::More })
     }
 }

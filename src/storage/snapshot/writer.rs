@@ -4,7 +4,6 @@ use std::io;
 use std::path::Path;
 
 use base::disk::Disk;
-use base::sabotage;
 use kv::sessions::Number;
 use kv::snapshot::{Encoder, Footer, Header};
 use kv::{Contents, Reader, Session, StampRecords};
@@ -179,8 +178,7 @@ impl IncrementalWriter {
                 let pinned = reader.pin();
                 let Some(at_view) = pinned.at_view(self.view) else { return Ok(Progress::Abandoned) };
                 let mut last = None;
-                let range = sabotage!(SnapshotShowsNewest, at_view.range(from, None), pinned.range(from, None));
-                let mut items = range.with_expiry().inspect(|(item, _)| last = Some(item.key));
+                let mut items = at_view.range(from, None).with_expiry().inspect(|(item, _)| last = Some(item.key));
                 if self.encoder.items(&mut items, self.output.buffer()) == 0 {
                     self.stage = Next::Sessions(Number::default());
                 } else if let Some(last) = last {

@@ -34,7 +34,6 @@ use std::io;
 use std::path::Path;
 
 use base::disk::{self, Disk, File, FileId, PAGE_BYTES};
-use base::sabotage;
 use byteorder::{ByteOrder, LittleEndian};
 use protocol::{Chain, EntryId, Index, Position, Term};
 
@@ -118,7 +117,7 @@ impl Reach {
 
     /// Fails if a log whose records end at `end`, with the entry `last`, has lost some.
     pub(super) fn check(&self, dir: &Path, end: FilePosition, last: Index) -> Result<(), WalError> {
-        if let Some(mark) = self.mark.filter(|mark| sabotage!(DamageIsCut, end < mark.synced_to, false)) {
+        if let Some(mark) = self.mark.filter(|mark| end < mark.synced_to) {
             return Err(if self.is_live_copy { mark.ahead_of_copy(dir) } else { mark.ahead_of_log(dir) });
         }
         match self.copied.filter(|copied| copied.index > last) {

@@ -21,7 +21,6 @@
 use std::path::{Path, PathBuf};
 
 use base::disk::{self, Disk, File};
-use base::sabotage;
 use byteorder::{ByteOrder, LittleEndian};
 use protocol::format::{ClusterIdentity, HardState};
 use protocol::{Incarnation, NodeId, Term};
@@ -111,7 +110,7 @@ impl MetaFiles {
     pub(super) fn replace(&mut self, meta: Meta) -> Result<u32, WalError> {
         let sequence = self.sequence + 1;
         let bytes = encode(&meta, sequence)?;
-        for (path, file) in &self.files[..sabotage!(OneCopyMeta, 2, 1)] {
+        for (path, file) in &self.files {
             write(path, file, &bytes)?;
         }
         (self.sequence, self.meta) = (sequence, meta);

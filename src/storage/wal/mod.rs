@@ -16,7 +16,6 @@ use std::sync::Arc;
 
 use base::disk::{self, DirLock, Disk, PAGE_BYTES};
 use base::random::SplitMix64;
-use base::sabotage;
 use protocol::configuration::{Configuration, MEMBERS_LEVEL};
 use protocol::format::{ClusterIdentity, HardState};
 use protocol::message::READ_LEASE_LEVEL;
@@ -664,11 +663,6 @@ impl Wal {
 
     fn commit_group(&mut self) -> Result<Synced, WalError> {
         let mut synced = Synced { last: self.group.last(), ..Synced::default() };
-        sabotage!(EntriesBeforeMeta: {
-            if let (Some(writer), false) = (&mut self.writer, self.group.items.is_empty()) {
-                writer.write(&mut self.group.items)?;
-            }
-        });
         if let Some(meta) = self.next_meta.clone().filter(|meta| meta != self.meta.meta()) {
             if let (None, Some(owner)) = (&self.writer, owner(&meta)) {
                 let base = self.beginning.unwrap_or_else(|| Position::origin(owner.cluster));

@@ -11,7 +11,6 @@ use std::sync::Arc;
 
 use base::disk::Disk;
 use base::limits::MEMBERS_MAX;
-use base::sabotage;
 use bytes::Bytes;
 use protocol::command::Command;
 use protocol::configuration::Configuration;
@@ -273,7 +272,7 @@ impl Replay<'_> {
         let here = largest_synced_to(segment, offset);
         let later = following.iter().filter_map(|segment| largest_synced_to(segment, RECORDS_AT)).max();
         match here.max(later) {
-            Some(synced_to) if sabotage!(DamageIsCut, synced_to > cut, false) => Err(segment.damaged(
+            Some(synced_to) if synced_to > cut => Err(segment.damaged(
                 offset,
                 format!("{reason}, below offset {} of segment {}", synced_to.offset, synced_to.segment),
             )),

@@ -4,7 +4,6 @@
 use std::sync::Arc;
 
 use base::disk::Pages;
-use base::sabotage;
 use protocol::{Chain, Entry, EntryId, Index, Position};
 
 use super::prepare::Preparer;
@@ -213,7 +212,7 @@ impl Writer {
     fn flush(&mut self) -> Result<(), WalError> {
         let segment = &self.active.segment;
         self.active.file.append(&mut self.pages).map_err(WalError::io("write", &segment.path))?;
-        sabotage!(DroppedSync, self.active.file.sync(), Ok(())).map_err(WalError::sync(&segment.path))
+        self.active.file.sync().map_err(WalError::sync(&segment.path))
     }
 
     /// Records the synced items in the tip and the index, and publishes them to readers.

@@ -142,7 +142,7 @@ fn a_lost_disk_comes_back_after_the_new_one_votes() {
 }
 
 /// Checks that the model checker finds a counterexample when any one rule is disabled.
-#[cfg(debug_assertions)]
+#[cfg(planted_bugs)]
 mod sabotage {
     use base::sabotage::Bug;
 

@@ -91,20 +91,16 @@ fn no_claim_wins_a_ticket_that_was_used_for_a_time_alone_c389() {
 }
 
 #[test]
-#[cfg(debug_assertions)]
+#[cfg(planted_bugs)]
 fn sabotage_claims_that_skip_a_step_are_found() {
-    use base::sabotage::{Bug, arm};
+    use base::sabotage::Bug;
 
     for (bug, checks_condition) in
         [(Bug::ClaimWithoutRefusal, false), (Bug::MarkerUnread, true), (Bug::MarkerReadFirst, true)]
     {
-        arm(Some(bug));
-        let winners = winners_max(checks_condition, false, false);
-        arm(None);
-        assert_eq!(winners, 2, "{bug:?}");
+        assert_eq!(bug.armed(|| winners_max(checks_condition, false, false)), 2, "{bug:?}");
+        bug.record_found();
     }
-    arm(Some(Bug::ClaimIgnoresAlone));
-    let winners = winners_max(true, true, true);
-    arm(None);
-    assert_eq!(winners, 1);
+    assert_eq!(Bug::ClaimIgnoresAlone.armed(|| winners_max(true, true, true)), 1);
+    Bug::ClaimIgnoresAlone.record_found();
 }

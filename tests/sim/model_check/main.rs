@@ -159,21 +159,19 @@ fn the_initial_state_is_as_intended() {
 }
 
 /// Checks that the model checker finds planted bugs.
-#[cfg(debug_assertions)]
+#[cfg(planted_bugs)]
 mod sabotage {
-    use base::sabotage::{Bug, arm};
+    use base::sabotage::Bug;
 
     use super::*;
 
     pub fn counterexample(bug: Bug, start: Start, bounds: Bounds, expected: &str) {
-        arm(Some(bug));
-        let explored = search(start, bounds, Span::ZERO);
-        arm(None);
-        match explored {
+        match bug.armed(|| search(start, bounds, Span::ZERO)) {
             Ok(explored) => panic!("{}: nothing found: {explored}", bug.name()),
             Err(violation) => {
                 println!("{}: {violation}", bug.name());
                 assert!(violation.to_string().contains(expected), "{violation}");
+                bug.record_found();
             }
         }
     }
@@ -187,7 +185,7 @@ mod sabotage {
     #[test]
     fn sabotage_early_answers_are_found() {
         let bounds = Bounds { term: 1, index: 2, writes: 2, left: QUIET };
-        counterexample(Bug::AnswerBeforeSync, led, bounds, "durable on");
+        counterexample(Bug::AnswerEarly, led, bounds, "durable on");
     }
 
     #[test]

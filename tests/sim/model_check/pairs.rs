@@ -201,7 +201,7 @@ fn a_copy_of_a_sole_voter_is_not_covered_until_the_next_epoch_has_a_notice_c388(
 }
 
 /// Checks that the model checker finds a counterexample when any one rule is disabled.
-#[cfg(debug_assertions)]
+#[cfg(planted_bugs)]
 mod sabotage {
     use base::sabotage::Bug;
 

@@ -50,7 +50,7 @@ fn no_read_is_stale_while_a_member_of_a_pair_goes_on_alone_c18() {
 }
 
 #[test]
-#[cfg(debug_assertions)]
+#[cfg(planted_bugs)]
 fn sabotage_requests_that_confirm_too_much_are_found() {
     use base::sabotage::Bug;
 

@@ -1,7 +1,7 @@
 //! A deterministic simulation of whole clusters. The real replica, log, state machine, codec and client state machine run on one thread,
 //! with a virtual network, virtual disks and virtual time. A run is fully determined by its seed.
 //!
-//! `main.rs` is the command-line tool, and `docs/internals/testing.md` is its manual. [`hunt`] tests the simulator itself by planting bugs.
+//! `main.rs` is the command-line tool, and `docs/internals/testing.md` is its manual. The bugs in `../bugs` test the simulator itself.
 #![allow(missing_docs, reason = "nobody but the project's tests uses this crate")]
 
 mod ballast;
@@ -19,7 +19,7 @@ mod ends;
 mod etcd;
 mod file_copies;
 mod historian;
-#[cfg(debug_assertions)]
+#[cfg(planted_bugs)]
 pub mod hunt;
 pub mod linearizability;
 mod memory;

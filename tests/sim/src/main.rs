@@ -9,8 +9,10 @@ use std::process::ExitCode;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+#[cfg(planted_bugs)]
+use base::sabotage::Bug;
 use clap::Parser;
-#[cfg(debug_assertions)]
+#[cfg(planted_bugs)]
 use raftkv_sim::hunt;
 use raftkv_sim::profile::Profile;
 use raftkv_sim::runs::{self, Plan, run, run_all, run_scheduled};
@@ -72,14 +74,18 @@ struct Args {
     /// The set of actions that the deployer favours in a single seed, as a test's failure gives it.
     #[arg(long, requires_all = ["deployments", "seed"], conflicts_with_all = ["seeds", "minutes", "shrink"])]
     favoured: Option<u32>,
-    /// Bugs to plant. Without --hunt, only the first is enabled. A failure is expected.
-    #[cfg(debug_assertions)]
-    #[arg(long, value_delimiter = ',', value_parser = |name: &str| base::sabotage::Bug::named(name).ok_or("no such bug"))]
-    bug: Vec<base::sabotage::Bug>,
-    /// Search fresh seeds for the bugs of tests/sim/bugs.txt, or for those of them that are given with --bug.
-    #[cfg(debug_assertions)]
+    /// Bugs to arm. Without --hunt, only the first is armed. A failure is expected.
+    #[cfg(planted_bugs)]
+    #[arg(long, value_delimiter = ',', value_parser = |name: &str| Bug::named(name).ok_or("no such bug"))]
+    bug: Vec<Bug>,
+    /// Search for all bugs that the hunt must find (tests/sim/bugs), or for those of them that are given with --bug.
+    #[cfg(planted_bugs)]
     #[arg(long)]
     hunt: bool,
+    /// Begin the hunt for each bug with the seed in its table.
+    #[cfg(planted_bugs)]
+    #[arg(long, requires = "hunt")]
+    known_seeds: bool,
     /// Minimise the failing run of this seed and print it as a scenario (see tests/sim/scenarios).
     #[arg(long, requires = "seed")]
     shrink: bool,
@@ -115,11 +121,11 @@ fn main() -> ExitCode {
         (false, false) => Profile::draw,
     };
     let first = args.seed.unwrap_or_else(fresh_seed);
-    #[cfg(debug_assertions)]
+    #[cfg(planted_bugs)]
     match args.bug.first() {
         _ if args.hunt => return hunt(&args, profile, first),
         Some(bug) => {
-            hunt::arm_everywhere(*bug);
+            bug.arm_everywhere();
             runs::ARMED.get_or_init(|| bug.name().to_owned());
         }
         None => {}
@@ -159,12 +165,12 @@ fn shrink_seed(profile: Profile, bug: Option<String>) -> ExitCode {
     ExitCode::SUCCESS
 }
 
-#[cfg(debug_assertions)]
+#[cfg(planted_bugs)]
 fn bug_name(args: &Args) -> Option<String> {
     args.bug.first().map(|bug| bug.name().to_owned())
 }
 
-#[cfg(not(debug_assertions))]
+#[cfg(not(planted_bugs))]
 fn bug_name(_: &Args) -> Option<String> {
     None
 }
@@ -207,18 +213,19 @@ fn print_result(result: Result<runs::Summary, String>) -> ExitCode {
 }
 
 /// Default for the maximum number of seeds that a hunt tries for one bug (`--seeds`).
-#[cfg(debug_assertions)]
+#[cfg(planted_bugs)]
 const HUNTED_SEEDS: u64 = 1_000;
 
-#[cfg(debug_assertions)]
+#[cfg(planted_bugs)]
 fn hunt(args: &Args, profile: fn(u64) -> Profile, first_seed: u64) -> ExitCode {
-    let mut targets = hunt::targets();
-    if let Some(bug) = args.bug.iter().find(|bug| targets.iter().all(|target| target.bug != **bug)) {
-        eprintln!("tests/sim/bugs.txt does not list {}", bug.name());
+    if let Some(bug) = args.bug.iter().find(|bug| bug.hunt().is_none()) {
+        eprintln!("the hunt is not among the finders of {} in tests/sim/bugs", bug.name());
         return ExitCode::FAILURE;
     }
-    targets.retain(|target| args.bug.is_empty() || args.bug.contains(&target.bug));
-    let seeds = first_seed..first_seed.saturating_add(args.seeds.unwrap_or(HUNTED_SEEDS));
+    let bugs = if args.bug.is_empty() { Bug::ALL } else { &args.bug };
+    let targets = Vec::from_iter(bugs.iter().filter_map(|bug| Some((*bug, bug.hunt()?))));
+    let range = first_seed..first_seed.saturating_add(args.seeds.unwrap_or(HUNTED_SEEDS));
+    let seeds = hunt::Seeds { begins_with_known: args.known_seeds, range };
     println!("seeds from {first_seed}");
     match hunt::find_all(&targets, &seeds, profile, args.jobs.max(1)) {
         true => ExitCode::SUCCESS,

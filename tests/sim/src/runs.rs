@@ -265,7 +265,7 @@ pub fn run_all(plan: Plan) -> Totals {
     totals
 }
 
-/// The planted bug that is enabled in all threads.
+/// The planted bug that is armed in all threads.
 pub static ARMED: OnceLock<String> = OnceLock::new();
 /// Seeds are skipped unless their profiles have these parameter values.
 pub static ONLY: OnceLock<Vec<(String, u64)>> = OnceLock::new();
@@ -292,8 +292,11 @@ fn replay(profile: &Profile) -> String {
         Some(path) => format!("--scenario {path}"),
         None => format!("--seed {}{options}", profile.seed),
     };
-    let bug = ARMED.get().map(|bug| format!(" --bug {bug}")).unwrap_or_default();
-    format!("cargo run --profile sim -p raftkv-sim -- {what}{bug}")
+    let command = format!("cargo run --profile sim -p raftkv-sim -- {what}");
+    match ARMED.get() {
+        Some(bug) => format!("tests/sim/bugs/plant.py {command} --bug {bug}"),
+        None => command,
+    }
 }
 
 fn is_wanted(profile: &Profile) -> bool {

@@ -17,16 +17,14 @@ fn writes_go_on_after_as_many_failures_as_status_tolerates_c175() {
 }
 
 #[test]
-#[cfg(debug_assertions)]
-fn a_claim_that_counts_on_a_hung_disk_is_refuted_c175() {
-    use base::sabotage::{Bug, arm};
-
-    for (bug, is_idle) in [(Bug::StallUnnoticed, false), (Bug::StallUnnoticed, true)] {
-        arm(Some(bug));
-        let failure = (0..10).find_map(|seed| run(&with_hung_disk(seed, 3, is_idle)).err());
-        arm(None);
+#[cfg(planted_bugs)]
+fn sabotage_a_claim_that_counts_on_a_hung_disk_is_refuted_c175() {
+    let bug = base::sabotage::Bug::StallUnnoticed;
+    for is_idle in [false, true] {
+        let failure = bug.armed(|| (0..10).find_map(|seed| run(&with_hung_disk(seed, 3, is_idle)).err()));
         let failure = failure.expect("a seed stops a healthy voter");
         println!("{failure}");
         assert!(failure.contains("1 failures are said to be tolerated, but writes end"));
     }
+    bug.record_found();
 }

@@ -41,7 +41,7 @@ fn member_calls_meet_scarce_memory() {
 }
 
 #[test]
-#[cfg(debug_assertions)]
+#[cfg(planted_bugs)]
 fn sabotage_of_deployments_is_found() {
     use base::sabotage::Bug;
     use raftkv_sim::profile::Action::*;
@@ -68,10 +68,11 @@ fn sabotage_of_deployments_is_found() {
         (Bug::FirstCallerIsJoined, "C-138", &[Add, Force], 21),
         (Bug::IncarnationIgnored, "the cluster becomes what the deployer wants", &[LoseDisk], 0),
     ];
-    for (bug, invariant, actions, first_seed) in searches.into_iter().step_by(amount(4, 1)) {
+    for (bug, invariant, actions, first_seed) in searches {
         let profile = |seed| Profile { favoured: Action::set_of(actions), ..Profile::deployment(seed) };
-        let run = |seed| raftkv_sim::hunt::with(bug, || runs::run(profile(seed))).err();
+        let run = |seed| bug.armed(|| runs::run(profile(seed))).err();
         let line = (first_seed..first_seed + 400).filter_map(run).find(|line| line.contains(invariant));
         println!("{}", line.unwrap_or_else(|| panic!("no seed finds {bug:?}")));
+        bug.record_found();
     }
 }

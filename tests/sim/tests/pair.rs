@@ -27,7 +27,7 @@ fn single_failures_do_not_overlap_c380() {
 /// because the replica leaves a claim when its epoch ends, and so never passes such a ticket to Raft. The same
 /// holds for `deposed-reports-loss`, because a leader moves to a new id only while it has fresh reports of the other.
 #[test]
-#[cfg(debug_assertions)]
+#[cfg(planted_bugs)]
 fn sabotage_of_a_pair_is_found() {
     use base::sabotage::Bug;
 

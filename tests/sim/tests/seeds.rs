@@ -56,8 +56,34 @@ fn outages_are_counted_and_a_wrong_clock_expires_no_key_early_c366() {
         summary.marks.contains_key("simulation: outage counted")
     };
     assert!((0..amount(3, 16)).filter(counts_outage).count() > 0, "no run has counted an outage");
-    raftkv_sim::hunt::find(base::sabotage::Bug::OutageByOwnClock, "C-366", (0..100).map(Profile::outages))
-        .expect("a leader's own clock is not enough");
+}
+
+#[test]
+fn a_frozen_leader_costs_no_lease_c44() {
+    for seed in 0..amount(2, 100) {
+        runs::run(Profile::frozen_leaders(seed)).expect("each keep-alive is answered");
+    }
+}
+
+#[test]
+#[cfg(debug_assertions)]
+fn a_short_copy_does_not_outvote_an_intact_member_c280() {
+    let has_short_copy = |seed: &u64| {
+        let summary = runs::run(Profile::file_copies(*seed)).unwrap_or_else(|failure| panic!("{failure:.2000}"));
+        summary.marks.contains_key("simulation: a copy lacks committed entries")
+    };
+    // The seeds before 6 draw long runs.
+    assert!((6..amount(9, 46)).filter(has_short_copy).count() > 0, "no run has put a short copy back");
+}
+
+#[test]
+#[cfg(debug_assertions)]
+fn a_renewal_that_overtakes_a_long_entry_has_the_result_of_its_own_c310() {
+    let is_answered_early = |seed: &u64| {
+        let summary = runs::run(Profile::long_entries(*seed)).unwrap_or_else(|failure| panic!("{failure:.2000}"));
+        summary.marks.contains_key("replica: a renewal is answered during a long entry")
+    };
+    assert!((6..amount(9, 46)).filter(is_answered_early).count() > 0, "no renewal has met a long entry");
 }
 
 /// Read leases rely on a bound on clock error, but reads confirmed by a heartbeat round do not. When the clocks exceed the bound, the
@@ -120,31 +146,30 @@ fn a_recorded_schedule_makes_the_same_run() {
     }
 }
 
-/// Replays minimised failures from past and planted bugs. Each scenario must pass. With its planted bug enabled, it must
-/// violate the invariant that `bugs.txt` names.
-#[test]
-fn scenarios_and_their_sabotage() {
+/// Returns the minimised failures of past and planted bugs, with their paths.
+fn scenarios() -> Vec<(String, Scenario)> {
     let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("scenarios");
-    let mut count = 0;
+    let mut scenarios = Vec::new();
     for item in std::fs::read_dir(folder).expect("there are scenarios") {
-        let path = item.expect("the folder can be listed").path();
+        let path = item.expect("the folder can be listed").path().display().to_string();
         let text = std::fs::read_to_string(&path).expect("it can be read");
-        let scenario = Scenario::parse(&text).unwrap_or_else(|line| panic!("{}: {line}", path.display()));
-        let (result, _) = run_scheduled(scenario.profile.clone(), Some(scenario.schedule.clone()));
-        result.unwrap_or_else(|line| panic!("{}: {line}", path.display()));
-        #[cfg(debug_assertions)]
-        if let Some(bug) = &scenario.bug {
-            sabotage::assert_found_by_scenario(bug, &scenario);
-        }
-        count += 1;
+        let scenario = Scenario::parse(&text).unwrap_or_else(|line| panic!("{path}: {line}"));
+        scenarios.push((path, scenario));
     }
-    assert!(count > 0);
+    assert!(!scenarios.is_empty());
+    scenarios
 }
 
-#[cfg(debug_assertions)]
-mod sabotage {
-    use std::path::Path;
+#[test]
+fn every_scenario_passes() {
+    for (path, scenario) in scenarios() {
+        let (result, _) = run_scheduled(scenario.profile, Some(scenario.schedule));
+        result.unwrap_or_else(|line| panic!("{path}: {line}"));
+    }
+}
 
+#[cfg(planted_bugs)]
+mod sabotage {
     use base::sabotage::Bug;
     use raftkv_sim::hunt;
     use raftkv_sim::shrink::{invariant, shrink};
@@ -159,38 +184,27 @@ mod sabotage {
         profile
     }
 
-    pub fn assert_found_by_scenario(name: &str, scenario: &Scenario) {
-        let target = hunt::targets().into_iter().find(|target| target.bug.name() == name).expect("bugs.txt lists it");
+    fn assert_found_by_scenario(name: &str, scenario: &Scenario) {
+        let bug = Bug::named(name).expect("a table has the bug");
+        let expected = bug.hunt().expect("the bug's table names an invariant").invariant;
         let replay = || run_scheduled(scenario.profile.clone(), Some(scenario.schedule.clone())).0;
-        let line = hunt::with(target.bug, replay).expect_err("the scenario finds its bug");
-        assert!(invariant(&line).starts_with(target.invariant), "{name}: {line}");
-    }
-
-    /// Returns the text of all Rust files below a folder.
-    fn sources(folder: &Path) -> String {
-        let paths = folder.read_dir().expect("it is a folder").map(|item| item.expect("it can be listed").path());
-        let text = |path: std::path::PathBuf| match path.extension() {
-            _ if path.is_dir() => sources(&path),
-            Some(extension) if extension == "rs" => std::fs::read_to_string(&path).expect("it can be read"),
-            _ => String::new(),
-        };
-        paths.map(text).collect()
+        let line = bug.armed(replay).expect_err("the scenario finds its bug");
+        assert!(invariant(&line).starts_with(expected), "{name}: {line}");
+        bug.record_found();
     }
 
     #[test]
-    fn every_planted_bug_is_armed_by_some_test() {
-        let package = Path::new(env!("CARGO_MANIFEST_DIR"));
-        let simulations = sources(&package.join("tests")) + &sources(&package.join("model_check"));
-        let scripted = sources(&package.join("../../src/raft/tests"));
-        let system_tests = sources(&package.join("../system"));
-        let targets = hunt::targets();
-        for bug in Bug::ALL {
-            let is_armed = targets.iter().any(|target| target.bug == *bug)
-                || simulations.contains(&format!("Bug::{bug:?},"))
-                || scripted.contains(&format!("Bug::{bug:?})"))
-                || system_tests.contains(&format!("{:?}", bug.name()));
-            assert!(is_armed, "no test arms {bug:?}: add it to bugs.txt, or remove it");
+    fn sabotage_is_found_by_its_scenario() {
+        for (_, scenario) in scenarios() {
+            if let Some(name) = &scenario.bug {
+                assert_found_by_scenario(name, &scenario);
+            }
         }
+    }
+
+    #[test]
+    fn sabotage_of_the_count_of_outages_is_found_c366() {
+        assert_found(Bug::OutageByOwnClock, "C-366", (0..100).map(Profile::outages));
     }
 
     #[test]
@@ -202,11 +216,8 @@ mod sabotage {
     }
 
     #[test]
-    fn a_frozen_leader_costs_no_lease_c44() {
+    fn sabotage_of_keep_alives_is_found_c44() {
         assert_found(Bug::KeepAliveWaits, "C-44", (0..10).map(Profile::frozen_leaders));
-        for seed in 0..amount(2, 100) {
-            runs::run(Profile::frozen_leaders(seed)).expect("each keep-alive is answered");
-        }
     }
 
     #[test]
@@ -228,27 +239,17 @@ mod sabotage {
     }
 
     #[test]
-    fn a_short_copy_does_not_outvote_an_intact_member_c280() {
+    fn sabotage_of_the_votes_of_short_copies_is_found_c280() {
         // The seeds before 6 draw long runs.
         assert_found(Bug::ShortCopyVotes, "a leader holds all that is committed", (6..46).map(Profile::file_copies));
-        let has_short_copy = |seed: &u64| {
-            let summary = runs::run(Profile::file_copies(*seed)).unwrap_or_else(|failure| panic!("{failure:.2000}"));
-            summary.marks.contains_key("simulation: a copy lacks committed entries")
-        };
-        assert!((6..amount(9, 46)).filter(has_short_copy).count() > 0, "no run has put a short copy back");
     }
 
     #[test]
-    fn a_renewal_that_overtakes_a_long_entry_has_the_result_of_its_own_c310() {
+    fn sabotage_of_early_renewals_is_found_c310() {
         // Each search begins at a seed that is known to find its bug in a short run.
         let rule = "C-44: who is told that a lease lasts";
         assert_found(Bug::RenewalOvertakesClose, rule, (14..74).map(Profile::long_entries));
         assert_found(Bug::RenewalOvertakesExpiry, rule, (38..98).map(Profile::long_entries));
-        let is_answered_early = |seed: &u64| {
-            let summary = runs::run(Profile::long_entries(*seed)).unwrap_or_else(|failure| panic!("{failure:.2000}"));
-            summary.marks.contains_key("replica: a renewal is answered during a long entry")
-        };
-        assert!((6..amount(9, 46)).filter(is_answered_early).count() > 0, "no renewal has met a long entry");
     }
 
     #[test]
@@ -261,7 +262,7 @@ mod sabotage {
     }
 
     #[test]
-    fn a_fallback_that_yields_unread_is_found_c41() {
+    fn sabotage_of_the_fallback_snapshot_is_found_c41() {
         // Large writes outrun a slow worker, so most snapshots are read back, and rot has time to hit them first.
         // The search begins at a seed that is known to find the bug.
         let seeds = (16..76).map(|seed| {
@@ -299,19 +300,11 @@ mod sabotage {
     }
 
     #[test]
-    fn sabotage_of_each_layer_is_found() {
-        for target in hunt::targets().into_iter().filter(|target| target.is_in_gate) {
-            assert_found(target.bug, target.invariant, (0..200).map(Profile::short));
-        }
-    }
-
-    #[test]
-    #[ignore = "it runs a seed 300 times: .ci/search runs it"]
     fn sabotage_is_shrunk_to_a_few_faults() {
         let bug = Bug::ReadWithoutRound;
         let profile = assert_found(bug, "real-time order", (0..200).map(Profile::short));
-        let (_, drawn) = hunt::with(bug, || run_scheduled(profile.clone(), None));
-        let shrunk = hunt::with(bug, || shrink(profile, Some(bug.name().to_owned()), 300)).expect("it fails again");
+        let (_, drawn) = bug.armed(|| run_scheduled(profile.clone(), None));
+        let shrunk = bug.armed(|| shrink(profile, Some(bug.name().to_owned()), 300)).expect("it fails again");
         println!(
             "{} of {} faults left, {} runs: {}",
             shrunk.scenario.schedule.len(),

@@ -56,8 +56,8 @@ fn rounds_do_not_wait_for_a_whole_window_c12() {
 }
 
 #[test]
-#[cfg(debug_assertions)]
-fn without_pacing_rounds_wait_for_a_whole_window_c12() {
+#[cfg(planted_bugs)]
+fn sabotage_without_pacing_rounds_wait_for_a_whole_window_c12() {
     let profiles = (0..3).map(outrun_link);
     raftkv_sim::hunt::find(base::sabotage::Bug::NoPacing, "C-12", profiles).unwrap_or_else(|line| panic!("{line}"));
 }
@@ -72,8 +72,8 @@ fn writes_go_on_during_any_slowness_c16() {
 }
 
 #[test]
-#[cfg(debug_assertions)]
-fn without_the_backoff_distant_nodes_never_keep_a_leader_c16() {
+#[cfg(planted_bugs)]
+fn sabotage_without_the_backoff_distant_nodes_never_keep_a_leader_c16() {
     use base::sabotage::Bug;
 
     let distant = |seed| Profile { link_delay: Span::millis(750), ..Profile::before_slowness(seed, 3) };

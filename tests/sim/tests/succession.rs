@@ -21,8 +21,8 @@ fn a_preferred_node_gets_the_role_in_a_cluster_that_has_just_formed_c313() {
 }
 
 #[test]
-#[cfg(debug_assertions)]
-fn without_its_guards_the_leadership_moves_too_often_c313() {
+#[cfg(planted_bugs)]
+fn sabotage_without_its_guards_the_leadership_moves_too_often_c313() {
     use base::sabotage::Bug;
 
     for (bug, trouble) in [

@@ -79,8 +79,6 @@ mod pipeline;
 mod queue;
 mod reachability;
 mod roles;
-#[cfg(all(feature = "sabotage", debug_assertions))]
-pub mod sabotage;
 mod scan;
 mod socket;
 mod text;

@@ -18,8 +18,6 @@ use protocol::reply::{Effect, Reason, SessionTerms, Status};
 use protocol::{ClusterId, RequestId, Sequence, SessionId};
 
 use crate::error::Cause;
-#[cfg(all(feature = "sabotage", debug_assertions))]
-use crate::sabotage::{forgets, keep_alive_waits};
 pub use contract::{
     Action, ConnectionId, EndpointId, Failure, Input, Kind, OperationResult, Own, Settings, Span, Time, Token,
 };
@@ -125,7 +123,7 @@ impl Machine {
     /// Submits a repeatable operation on a lease. Each attempt has a timeout, after which another node is tried, so that one hung node
     /// cannot make the lease expire.
     pub fn submit_urgent(&mut self, now: Time, token: Token, deadline: Time, only: Option<EndpointId>) {
-        self.submit_paced(now, token, deadline, only, if keep_alive_waits() { Pace::Usual } else { Pace::Urgent });
+        self.submit_paced(now, token, deadline, only, Pace::Urgent);
     }
 
     /// Submits a repeatable operation with its own pace of attempts.
@@ -461,7 +459,7 @@ impl Machine {
         if let Some(number) = operation.number {
             self.numbering.lose(number.session_name());
         }
-        if operation.is_cancelled || operation.uncertain && !forgets() {
+        if operation.is_cancelled || operation.uncertain {
             self.fail(operation);
         } else {
             self.unnumbered.push_front(Operation { number: None, ..operation });
@@ -518,7 +516,6 @@ impl Machine {
     }
 
     fn requeue(&mut self, mut operation: Operation, at: Time) {
-        operation.uncertain &= !forgets();
         if operation.is_cancelled {
             return self.fail(operation);
         }
@@ -766,18 +763,6 @@ impl Machine {
         });
         self.sent.insert(request, operation);
     }
-}
-
-/// Whether a test has planted the bug that makes the client forget that an earlier attempt may have been executed. Always `false` in normal builds.
-#[cfg(not(all(feature = "sabotage", debug_assertions)))]
-const fn forgets() -> bool {
-    false
-}
-
-/// Whether a test has planted the bug that removes the timeout of keep-alive attempts. Always `false` in normal builds.
-#[cfg(not(all(feature = "sabotage", debug_assertions)))]
-const fn keep_alive_waits() -> bool {
-    false
 }
 
 /// Returns whether a refusal is transient, so that a retry may succeed.

@@ -8,7 +8,6 @@
 //! A member may have several peer URLs, and a name several IP addresses. One answer settles a check, but the original
 //! counts as gone only after a whole [`Pass`] over all of them (C-176).
 
-use base::sabotage;
 use base::time::{Span, Time};
 use protocol::format::{Hello, HelloReply, Member, Refusal, Start};
 use protocol::reply::Reason;
@@ -103,10 +102,7 @@ impl<K: Copy + Ord> Links<K> {
                 let is_fresh = |at| now.since(at) < Span::millis(limits::WAITING_KEPT_MS);
                 let is_upheld = matches!(self.state_of(hello), Some(State::Upheld(at)) if is_fresh(at));
                 let has_moved = said.peer_address != recorded;
-                if is_at_recorded_address
-                    || !has_moved && replica.is_accepted(hello)
-                    || sabotage!(FirstCallerIsOriginal, is_upheld, true)
-                {
+                if is_at_recorded_address || !has_moved && replica.is_accepted(hello) || is_upheld {
                     return None;
                 }
                 match has_moved {

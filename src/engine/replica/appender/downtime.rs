@@ -16,7 +16,6 @@
 
 use std::collections::BTreeMap;
 
-use base::sabotage;
 use base::time::{Span, Time};
 use protocol::command::Command;
 use protocol::downtime::{ClockReport, DOWNTIME_LEVEL, Estimate, NO_OFFSET};
@@ -257,8 +256,9 @@ impl Appender<'_> {
             });
         }
         let key_time = store.key_time(raft.log_time(now).expect("this node leads"));
-        let ms = survey.confirmed_ms(now, Estimate { key_time, logged_offset }, configuration.voters.len() / 2);
-        let ms = sabotage!(OutageByOwnClock, ms.min(own_ms), own_ms);
+        let confirmed_ms =
+            survey.confirmed_ms(now, Estimate { key_time, logged_offset }, configuration.voters.len() / 2);
+        let ms = confirmed_ms.min(own_ms);
 
         let has_level = configuration.level.max(store.level()) >= DOWNTIME_LEVEL;
         let may_have_level = has_level || configuration.members().filter(is_other).all(|member| takes_part(&member));

@@ -1,6 +1,5 @@
 //! Raises the cluster's feature level before the log holds an entry that needs it (C-36, C-49).
 
-use base::sabotage;
 use base::time::Time;
 use protocol::BASE_LEVEL;
 use protocol::configuration::Configuration;
@@ -22,7 +21,7 @@ impl Appender<'_> {
         // The log of a restored cluster begins at level 0, whatever its state needs.
         let level = level.max(self.store.level());
         let current = self.raft.configuration();
-        if sabotage!(LevelNotRaised, current.level >= level, true) || !self.raft.is_leader() {
+        if current.level >= level || !self.raft.is_leader() {
             return true;
         }
         let next = Configuration { level, ..Configuration::clone(current) };

@@ -1,13 +1,11 @@
 //! Applies committed entries to the state machine, in order and each once.
 
 mod digests;
-#[cfg(debug_assertions)]
-mod planted_bugs;
 mod reclaim;
 
 use std::sync::Arc;
 
-use base::{exit, sabotage};
+use base::exit;
 use kv::sessions::Origin;
 use kv::{Reply, Store};
 use protocol::command::Command;
@@ -127,18 +125,10 @@ impl Applier<'_> {
     }
 
     fn execute(&mut self, entry: &Entry, command: Option<&Command<'_>>) -> Result<Option<Reply>, String> {
-        let log_time =
-            sabotage!(ExpiryByWallClock, entry.header.log_time, self.rules.clock().wall(base::time::Time(0)));
         if let Some(Command::RemoveEnded) = command {
             self.rules.clock_mut().note_applied(&entry.header);
         }
-        let reply = execute(self.store, EntryHeader { log_time, ..entry.header }, command, &entry.body)?;
-        sabotage!(WriteCountedTwice: {
-            if let Some(command) = command {
-                planted_bugs::count_again(entry.header.id.index, command, self.store, self.settings);
-            }
-        });
-        Ok(reply)
+        execute(self.store, entry.header, command, &entry.body)
     }
 }
 

@@ -14,7 +14,6 @@ mod volumes;
 
 use std::collections::{BTreeMap, VecDeque};
 
-use base::sabotage;
 use base::time::{Span, Time};
 use protocol::disk::{DiskReport, MemberVolume, Probing};
 use protocol::format::Member;
@@ -306,9 +305,7 @@ impl Disks {
         self.passed_on = volumes.correction(present).or(smallest);
         let smallest = smallest.map(|volume| volume.node);
         raft.set_reports(now, present.iter().map(|member| (member.node, member.report)));
-        let is_impaired = |member: &&Present| {
-            raft.is_impaired(now, member.node) && !(member.report.is_stalled && sabotage!(StallUnnoticed, false, true))
-        };
+        let is_impaired = |member: &&Present| raft.is_impaired(now, member.node);
         let is_limiting =
             |id: &NodeId| volumes.of(*id).is_some_and(|volume| state.is_held_at(state.max_on(volume.snapshot_max)));
         let other_leader = raft.leader().filter(|leader| *leader != settings.id);

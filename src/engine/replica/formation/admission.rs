@@ -15,7 +15,6 @@
 //! | the peer | this node's backup, damaged data or settings lead to another cluster | admitted |
 //! | neither | one of them joins, or they differ in their founders or their backup | admitted |
 
-use base::sabotage;
 use health::{Peer, peers_difference};
 use protocol::format::{Hello, Member};
 use protocol::member_list::BackupMark;
@@ -34,7 +33,7 @@ impl Formation {
         let is_by_url = is_known_by_url(hello);
         let member = self.configuration.member(node);
         let is_member = self.configuration.names(node, incarnation);
-        let is_removed = sabotage!(RemovedIsHeard, self.committed.has_removed(node, incarnation), false);
+        let is_removed = self.committed.has_removed(node, incarnation);
         let own_address = || self.own().map(|own| own.peer_address.clone()).unwrap_or_default();
         Err(match (ours != ClusterId(0), theirs != ClusterId(0)) {
             _ if feature_level < PEER_LEVEL_MIN => Refusal::OldVersion(node),
@@ -71,7 +70,7 @@ impl Formation {
             }
             // The peer need not be in this node's configuration, because that may be out of date (C-30).
             (true, true) => return Ok(()),
-            (true, false) if sabotage!(IncarnationIgnored, is_member, member.is_some()) => return Ok(()),
+            (true, false) if is_member => return Ok(()),
             (true, false) => match member.map(|member| member.incarnation) {
                 Some(expected) if hello.life.former == expected => Refusal::Recovering(node),
                 _ if peer.is_restored => Refusal::Restored(node),

@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 
-use base::sabotage;
 use base::time::{Span, Time};
 use protocol::ClusterId;
 use protocol::format::{Hello, Member};
@@ -136,9 +135,7 @@ impl Formation {
         let is_restored = record.map_or(has_restored_founders, |record| record.intent == Intent::Restored);
         let is_damaged = self.is_damaged();
         let stage = match self.identity() {
-            _ if is_restored && !is_damaged && sabotage!(ForcedClusterYields, true, self.identity().is_none()) => {
-                Stage::Restored
-            }
+            _ if is_restored && !is_damaged => Stage::Restored,
             Some(identity) => {
                 let has_joined = record.is_some_and(|record| record.intent == Intent::Joins);
                 let is_founder = !has_joined && names(identity, self.id, self.incarnation);
@@ -146,9 +143,7 @@ impl Formation {
                     self.configuration.voters.len() > founders.len() || !self.configuration.removed.is_empty();
                 let grace = Span::millis(limits::NEW_CLUSTER_GRACE_MS);
                 let is_young = founders.len() == 1 || self.callers.founded.is_some_and(|at| now.since(at) < grace);
-                Stage::Member {
-                    may_be_mistake: is_founder && is_young && sabotage!(GrownClusterYields, !has_grown, true),
-                }
+                Stage::Member { may_be_mistake: is_founder && is_young && !has_grown }
             }
             None if is_damaged => Stage::Joiner { place: Some(self.cluster_if_formed), is_damaged },
             None if self.joins => Stage::Joiner { place: record?.place.map(|(cluster, _)| cluster), is_damaged },
@@ -187,7 +182,7 @@ impl Formation {
         };
         let reason = || format!("this node has formed a second cluster, and serves no clients: {claim}. {remedy}");
         let reason = self.callers.stopped.get_or_insert_with(reason).clone();
-        if let Some(enrolled) = self.enrolled.as_mut().filter(|_| sabotage!(FindingForgotten, is_alone, false)) {
+        if let Some(enrolled) = self.enrolled.as_mut().filter(|_| is_alone) {
             enrolled.change(|record| record.second_cluster = Some(reason.clone()));
         }
         reason

@@ -29,7 +29,6 @@
 
 use core::net::SocketAddr;
 
-use base::sabotage;
 use protocol::format::Member;
 use protocol::{ClusterId, NodeId};
 
@@ -102,7 +101,7 @@ pub(super) fn decide(own: &Own, caller: &Caller, recent: &[&Caller]) -> Decision
     let Some(claimed) = entry.or(own.flags.and(caller.dialled())) else { return Ignore };
     let is_misdirected = entry.is_none();
     let is_reserved = claimed.incarnation == NEW;
-    let lacks_restore = sabotage!(RestoredFoundersIgnored, caller.is_restored, false) && own.founders.len() == 1;
+    let lacks_restore = caller.is_restored && own.founders.len() == 1;
     let place = if let Joiner { place, .. } = own.stage { place } else { None };
     let has_place = place == Some(caller.cluster) || caller.lists_disk(own.member.id, own.member.incarnation);
     // A process that has just started does not know yet who else calls.
@@ -189,7 +188,6 @@ impl Own<'_> {
             Some(_) => caller.addresses().any(is_listed),
             None => recent.iter().any(|other| other.cluster == caller.cluster && is_listed(&other.address)),
         };
-        let is_named = sabotage!(FirstCallerIsJoined, is_named, true);
         self.has_other_token(caller).then_some(Why::OtherToken).or((!is_named).then_some(Why::NotNamed))
     }
 
@@ -205,7 +203,7 @@ impl Own<'_> {
         let Some(flags) = self.flags.filter(|flags| !flags.others.is_empty()) else { return 0 };
         let missing = flags.others.iter().filter(|other| caller.addresses().all(|address| address != *other));
         let is_surplus = |address: &&String| **address != self.member.peer_address && !flags.others.contains(address);
-        sabotage!(FirstCallerIsJoined, missing.count() + caller.addresses().filter(is_surplus).count(), 0)
+        missing.count() + caller.addresses().filter(is_surplus).count()
     }
 }
 

@@ -1,6 +1,5 @@
 //! Formation under etcd's flags, where a node is known by its peer address and not by an id (C-130, C-134).
 
-use base::sabotage;
 use base::time::{Span, Time};
 use protocol::format::{Hello, Member};
 use protocol::{ClusterId, NodeId};
@@ -38,7 +37,7 @@ impl Enrolled {
             has_changed: false,
             has_id: !joins || record.place.is_some(),
             listening_ends: now + Span::millis(limits::SOLE_FOUNDER_LISTENS_MS),
-            is_listening: sabotage!(SoleFounderFormsAtOnce, listens, false),
+            is_listening: listens,
             // Founders that are started together need no report.
             report_due: if listens || joins { now } else { now + Span::secs(1) },
             record,
@@ -102,7 +101,7 @@ impl Formation {
             Some(identity) => (record.token, identity.members.len() == 1),
             None => (flags.token, flags.others.is_empty()),
         };
-        token.filter(|token| sabotage!(TokenIgnored, !is_sole || *token != Token::of(Token::DEFAULT), false))
+        token.filter(|token| !is_sole || *token != Token::of(Token::DEFAULT))
     }
 
     /// Records that this node joins the caller's cluster, at the address that it has there. Returns whether it must
@@ -162,7 +161,7 @@ impl Formation {
         let is_at_recorded_address = self.own().is_some_and(|own| self.has_place(own.id, &own.peer_address));
         let with_former = |member: &Member| Some((member.id, self.former_address(member)?.clone()));
         let updated = self.members.iter().filter_map(with_former).collect();
-        let Some(enrolled) = self.enrolled.as_mut().filter(|_| sabotage!(MemberListNotKept, is_newest, false)) else {
+        let Some(enrolled) = self.enrolled.as_mut().filter(|_| is_newest) else {
             return;
         };
         let members = self.members.iter().map(|member| (member.id, member.peer_address.clone())).collect();

@@ -29,7 +29,6 @@ mod waiting;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use base::sabotage;
 use base::time::{Span, Time};
 use kv::provisional;
 use protocol::configuration::Configuration;
@@ -458,8 +457,7 @@ impl Formation {
         let is_linked =
             |link: &Connection| link.hello.incarnation == envelope.incarnation && link.cluster == identity.cluster;
         let is_member = self.configuration.names(envelope.from, envelope.incarnation);
-        let named =
-            sabotage!(IncarnationIgnored, is_member, true) || self.links.get(&envelope.from).is_some_and(is_linked);
+        let named = is_member || self.links.get(&envelope.from).is_some_and(is_linked);
         if envelope.to != self.id || envelope.from == self.id || envelope.cluster != identity.cluster || !named {
             return Sender::Foreign;
         }
@@ -608,7 +606,7 @@ impl Formation {
             member.id == self.id || self.links.get(&member.id).is_some_and(|link| link.cluster == ClusterId(0))
         };
         let met = self.initial_members.iter().filter(|member| met(member)).count();
-        met >= sabotage!(FormedByMajority, self.initial_members.len(), self.initial_members.len() / 2 + 1)
+        met >= self.initial_members.len()
     }
 }
 
@@ -622,8 +620,7 @@ fn is_elsewhere(known: &Member, moved: &Member) -> bool {
 
 /// Whether the cluster identity lists this node with this disk id.
 pub(super) fn names(identity: &ClusterIdentity, id: NodeId, incarnation: Incarnation) -> bool {
-    let same = |theirs| sabotage!(IncarnationIgnored, theirs == incarnation, true);
-    identity.members.iter().any(|member| member.id == id && same(member.incarnation))
+    identity.members.iter().any(|member| member.id == id && member.incarnation == incarnation)
 }
 
 #[cfg(test)]

@@ -2,8 +2,8 @@
 //! Only a leader may declare a directory stale because of its start history. `node/links/copy_check.rs` detects copies
 //! by address.
 
+use base::exit;
 use base::time::Time;
-use base::{exit, sabotage};
 use protocol::NodeId;
 use protocol::configuration::Configuration;
 use protocol::format::Hello;
@@ -22,11 +22,11 @@ pub const REMOVED_FOR_DEPLOYERS: &str = "the member has been permanently removed
 pub fn admit(hello: &Hello, formation: &Formation, raft: Option<&Raft>) -> Result<(), Refusal> {
     // A leader that has committed nothing may be alone with its history, beside a majority that serves (C-284).
     let has_committed = |raft: &Raft| raft.leads_from().is_some_and(|first| first <= raft.commit_index());
-    let leads = sabotage!(FollowerEndsCopy, raft.is_some_and(has_committed), true);
+    let leads = raft.is_some_and(has_committed);
     let renewal = || renewal(hello, raft?, formation);
     match formation.admit(hello) {
         Err(Refusal::MissingStart(node)) if leads => Err(renewal().unwrap_or(Refusal::Outrun(node))),
-        Ok(()) if sabotage!(OldDiskAccepted, raft.is_some_and(|raft| has_forgotten(hello, raft, formation)), false) => {
+        Ok(()) if raft.is_some_and(|raft| has_forgotten(hello, raft, formation)) => {
             let is_copy = formation.connected_disks().any(|disk| disk == (hello.node, hello.incarnation));
             let for_good = if is_copy { Refusal::Outrun(hello.node) } else { Refusal::ShortLog(hello.node) };
             Err(renewal().unwrap_or(for_good))
@@ -38,7 +38,7 @@ pub fn admit(hello: &Hello, formation: &Formation, raft: Option<&Raft>) -> Resul
 /// Leader only: the refusal by which a stale node under etcd's flags gets a new copy of the data, or waits until
 /// the other process with its disk id is gone (C-136). Returns `None` if the node must exit like any other.
 fn renewal(hello: &Hello, raft: &Raft, formation: &Formation) -> Option<Refusal> {
-    if !sabotage!(StaleDirectoryStays, is_known_by_url(hello), false) {
+    if !is_known_by_url(hello) {
         return None;
     }
     let member = raft.configuration().member(hello.node)?;

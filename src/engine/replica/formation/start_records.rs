@@ -2,7 +2,6 @@
 //! data directories (C-38). A node must not vote with such a directory, because it lacks everything acknowledged since
 //! the copy was made.
 
-use base::sabotage;
 use protocol::NodeId;
 use protocol::configuration::Configuration;
 use protocol::format::{Hello, Life, Start};
@@ -25,8 +24,7 @@ impl StartRecords {
     /// The peer's recorded process start, if it is missing from the peer's own history. The peer then runs on a copy or
     /// a restored backup.
     pub(super) fn missing_start(&self, hello: &Hello) -> Option<Seen> {
-        let missing = self.of(hello).filter(|seen| lacks_start(&hello.life, seen.start));
-        sabotage!(OldDiskAccepted, missing, None)
+        self.of(hello).filter(|seen| lacks_start(&hello.life, seen.start))
     }
 
     /// Whether the run recorded for the peer's disk id differs from the peer's current run.

@@ -1,7 +1,6 @@
 //! Decides which runs (process starts) of connected peers are recorded in the start history, and which are reported to
 //! other nodes (C-38).
 
-use base::sabotage;
 use health::NO_CURRENT_MAJORITY;
 use protocol::format::Hello;
 use protocol::starts::StartReport;
@@ -60,8 +59,7 @@ impl Formation {
     pub(in crate::replica) fn report_start(&mut self, leads: bool, effects: &mut Effects) {
         let mut uninformed = Vec::new(); // allocates only after a new connection
         for (node, link) in self.links.iter_mut().filter(|(_, link)| link.cluster.0 != 0) {
-            if sabotage!(UnacceptedStartRecorded, leads, true) && !std::mem::replace(&mut link.is_start_accepted, true)
-            {
+            if leads && !std::mem::replace(&mut link.is_start_accepted, true) {
                 self.start_records.accept(&link.hello, &self.configuration);
             }
             if !std::mem::replace(&mut link.is_start_reported, true) {

@@ -2,7 +2,6 @@
 //! C-131).
 
 use base::limits::MEMBERS_MAX;
-use base::sabotage;
 use base::time::Time;
 use protocol::format::Hello;
 use protocol::{ClusterId, NodeId};
@@ -32,8 +31,7 @@ impl Formation {
 
     /// Lists a node whose HELLO alone can get it admitted. Returns whether it was listed.
     pub(super) fn note_waiting(&mut self, now: Time, hello: &Hello) -> bool {
-        let is_rank_believed = sabotage!(RankTakenForId, false, hello.initial_members.len() > 1);
-        (!self.must_answer(hello) || is_rank_believed) && self.list_as_waiting(now, hello, false)
+        !self.must_answer(hello) && self.list_as_waiting(now, hello, false)
     }
 
     /// Adapts the list to a new configuration.

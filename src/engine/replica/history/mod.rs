@@ -11,7 +11,6 @@ mod retention;
 use std::collections::VecDeque;
 
 use base::limits::memory::Budgets;
-use base::sabotage;
 use base::time::{Span, Time};
 use kv::memory_policy::{allowed_history, free_for_history};
 use kv::{HistoryLimit, Store};
@@ -162,11 +161,7 @@ impl Trimming {
             return;
         }
         let shed = if appender.store.has_shed_history() { bounds.compacted } else { Index(0) };
-        let for_size = if is_leader {
-            sabotage!(HistoryNotTrimmed, self.compaction_for_size(now, appender, space), Index(0))
-        } else {
-            Index(0)
-        };
+        let for_size = if is_leader { self.compaction_for_size(now, appender, space) } else { Index(0) };
         let revision = compaction_for_memory(is_leader, appender.store, space)
             .max(compaction_for_disk(appender.raft, appender.store, space))
             .max(for_size)

@@ -1,6 +1,5 @@
 //! Finds the changes of the membership that a leader makes by itself (C-32, C-33, C-37, C-131).
 
-use base::sabotage;
 use base::time::{Span, Time};
 use protocol::configuration::{Configuration, Learner};
 use protocol::format::Member;
@@ -57,13 +56,12 @@ pub fn change_due(
         // Keep the recorded addresses, because the advertised ones are unverified. A move is detected once the disk is
         // a member (C-37).
         let member = Member { incarnation: waiting.member.incarnation, ..known.clone() };
-        let is_to_vote = sabotage!(LearnerGetsVote, !awaits_promotion(configuration, known.id), true);
+        let is_to_vote = !awaits_promotion(configuration, known.id);
         Some(MemberChange::Admit { member, is_to_vote })
     });
-    let replaced = sabotage!(LostDiskStays, replaced.next(), None);
     let new_node =
         || Some(MemberChange::Admit { member: new_node(now, configuration, formation, settings)?, is_to_vote: true });
-    replaced.or_else(|| binding(now, configuration, formation)).or_else(new_node)
+    replaced.next().or_else(|| binding(now, configuration, formation)).or_else(new_node)
 }
 
 /// Gives a reservation the data directory that has answered at its address (C-131).

@@ -3,7 +3,6 @@
 
 use core::net::IpAddr;
 
-use base::sabotage;
 use protocol::NodeId;
 use protocol::configuration::Configuration;
 use protocol::member_calls::{CallError, MemberCall};
@@ -207,8 +206,7 @@ fn valid_address(url: &str) -> Result<String, CallError> {
 /// removed member stays unused for as long as possible.
 fn new_id(membership: &Configuration) -> (NodeId, u32) {
     let known = ids(membership).chain(membership.removed.iter().map(|disk| disk.node));
-    let above_known = known.map(|id| id.0.saturating_add(1)).fold(membership.roster.next_id, u32::max);
-    let mut count = sabotage!(IdReused, above_known, 0);
+    let mut count = known.map(|id| id.0.saturating_add(1)).fold(membership.roster.next_id, u32::max);
     loop {
         let id = NodeId(count % (limits::NODE_ID_MAX + 1));
         count = count.wrapping_add(1);

@@ -12,7 +12,6 @@
 
 use std::collections::BTreeMap;
 
-use base::sabotage;
 use base::time::{Span, Time};
 use protocol::{NodeId, Term};
 use raft::{Claim, LeaderFault, Raft};
@@ -218,5 +217,5 @@ fn grounds(claim: &Claim, raft: &Raft) -> impl Iterator<Item = Ground> {
 }
 
 fn doubled(doublings: u32) -> u32 {
-    sabotage!(YieldWaitStays, DOUBLINGS_MAX.min(doublings + 1), 0)
+    DOUBLINGS_MAX.min(doublings + 1)
 }

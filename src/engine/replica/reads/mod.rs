@@ -6,7 +6,6 @@ mod lease;
 mod permits;
 mod views;
 
-use base::sabotage;
 use base::time::Time;
 use kv::Store;
 use protocol::{Index, NodeId};
@@ -68,7 +67,7 @@ impl Reads {
         store: &Store,
         formation: &Formation,
     ) -> std::vec::Drain<'_, (Reader, Index)> {
-        let applied = sabotage!(ReadBeforeApplied, store.applied(), Index(u64::MAX));
+        let applied = store.applied();
         if self.permits.has_granted() && !is_voter_only_by_list(raft, formation) {
             self.permits.take_ready(applied, &mut self.granted);
         }

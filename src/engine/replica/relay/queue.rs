@@ -8,7 +8,6 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use base::sabotage;
 use base::time::{Span, Time};
 use bytes::Bytes;
 use kv::Outcome;
@@ -180,11 +179,7 @@ impl Queue {
     /// Settles the tagged writes that an applied entry decides.
     pub(super) fn applied(&mut self, header: &EntryHeader, executed: Option<WriteResult>, results: Option<&Arc<[u8]>>) {
         let Some(route) = self.route.filter(|_| self.sent_bytes > 0) else { return };
-        if sabotage!(
-            TaggedWriteResentEarly,
-            header.id.term > route.term,
-            header.id.term >= route.term && header.sequence.0 == 0
-        ) {
+        if header.id.term > route.term {
             base::mark!("relay: tagged writes settled by a later term");
             return self.settle_all(true, || State::Waiting);
         }
@@ -270,8 +265,7 @@ impl Queue {
     }
 
     fn give_up(&mut self, is_tagged: bool) {
-        let unknown = || State::Completed(ForwardResult::Unknown(Reason::LeaderChanged));
-        self.settle_all(is_tagged, || sabotage!(ForwardedTwice, unknown(), State::Waiting));
+        self.settle_all(is_tagged, || State::Completed(ForwardResult::Unknown(Reason::LeaderChanged)));
     }
 
     /// Settles all tagged or all untagged writes in flight.

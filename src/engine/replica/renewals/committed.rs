@@ -5,7 +5,6 @@
 
 use std::collections::BTreeMap;
 
-use base::sabotage;
 use kv::{Outcome, Store};
 use protocol::command::Command;
 use protocol::reply::Reason;
@@ -73,7 +72,7 @@ impl LeaseRenewals {
             }
             backlog.reviewed = id.index;
             let mut is_kept = |lease: &&SessionId| {
-                let is_closed = sabotage!(RenewalOvertakesClose, backlog.closed.contains_key(lease), false);
+                let is_closed = backlog.closed.contains_key(lease);
                 let times = store.sessions().lease_times(**lease).filter(|_| !is_closed);
                 times.is_some_and(|times| late.note_renewal(**lease, times, id.index, *log_time))
             };

@@ -10,7 +10,6 @@
 
 use std::collections::BTreeMap;
 
-use base::sabotage;
 use base::time::{Span, Time};
 use kv::sessions::LeaseTimes;
 use kv::{Outcome, Store};
@@ -58,7 +57,7 @@ impl Late {
     /// Notes that the entry at `index` renews a lease. Returns false if the lease may be overdue by then.
     pub(super) fn note_renewal(&mut self, id: SessionId, lease: LeaseTimes, index: Index, renewed_at: LogTime) -> bool {
         let expiry = self.expiries.get(&id).map_or(lease.expiry, |(_, renewed)| lease.expiry.max(*renewed));
-        let is_in_time = sabotage!(RenewalOvertakesExpiry, renewed_at <= expiry, true);
+        let is_in_time = renewed_at <= expiry;
         if is_in_time {
             self.expiries.insert(id, (index, LogTime(renewed_at.0.saturating_add(lease.ttl_ms))));
         }

@@ -1,6 +1,5 @@
 //! The leader's changes of the pairing, and the wait of a member that keeps failing (C-385, C-386).
 
-use base::sabotage;
 use base::time::{Span, Time};
 use protocol::configuration::Configuration;
 use protocol::pair::{WITNESS_LEVEL, Witness};
@@ -71,7 +70,7 @@ impl Arming {
         }
         let current = appender.raft.configuration();
         let marked = self.new_witness.as_ref().filter(|new| new.is_marked).map(|new| new.witness.clone());
-        let must_disarm = does_change_wait || sabotage!(ArmsWhileArmed, marked.is_some(), false);
+        let must_disarm = does_change_wait || marked.is_some();
         if current.pairing.is_armed && must_disarm {
             if !do_both_work {
                 return false;

@@ -1,7 +1,5 @@
 //! The claim for one ticket (C-380).
 
-use base::sabotage;
-
 use crate::replica::{BucketAction, BucketAnswer, BucketObject, Holder};
 
 /// One process's attempt to win the ticket of one epoch. It can be left and resumed at any step.
@@ -32,8 +30,7 @@ enum Stage {
 
 impl Claim {
     pub fn new(epoch: u64, own: Holder, accepts_earlier: bool) -> Claim {
-        let create = Stage::Create { has_created: false };
-        Claim { epoch, own, accepts_earlier, stage: sabotage!(MarkerReadFirst, create, Stage::ReadMarker) }
+        Claim { epoch, own, accepts_earlier, stage: Stage::Create { has_created: false } }
     }
 
     /// The next request, or `None` once the claim is decided.
@@ -51,23 +48,14 @@ impl Claim {
     /// Takes the answer to a request that was sent after the previous answer.
     pub fn answered(&mut self, answer: BucketAnswer) {
         self.stage = match (self.stage, answer) {
-            (Stage::Create { has_created: false }, BucketAnswer::Created) => {
-                sabotage!(ClaimWithoutRefusal, Stage::Create { has_created: true }, Stage::ReadTicket)
-            }
+            (Stage::Create { has_created: false }, BucketAnswer::Created) => Stage::Create { has_created: true },
             (Stage::Create { has_created: true }, BucketAnswer::Created) => Stage::Lost,
             (Stage::Create { has_created: true }, BucketAnswer::Exists) => Stage::ReadTicket,
-            (Stage::Create { has_created: false }, BucketAnswer::Exists) => {
-                sabotage!(ClaimIgnoresAlone, Stage::ReadAlone, Stage::ReadTicket)
-            }
+            (Stage::Create { has_created: false }, BucketAnswer::Exists) => Stage::ReadAlone,
             (Stage::ReadAlone, BucketAnswer::Absent) => Stage::ReadTicket,
             (Stage::ReadAlone, BucketAnswer::Found(_)) => Stage::Lost,
-            (Stage::ReadTicket, BucketAnswer::Found(holder)) if self.is_own(holder) => {
-                let next = sabotage!(MarkerUnread, Stage::ReadMarker, Stage::Won);
-                sabotage!(MarkerReadFirst, next, Stage::Won)
-            }
-            (Stage::ReadMarker, BucketAnswer::Found(_)) => {
-                sabotage!(MarkerReadFirst, Stage::Won, Stage::Create { has_created: false })
-            }
+            (Stage::ReadTicket, BucketAnswer::Found(holder)) if self.is_own(holder) => Stage::ReadMarker,
+            (Stage::ReadMarker, BucketAnswer::Found(_)) => Stage::Won,
             (Stage::ReadTicket | Stage::ReadMarker, BucketAnswer::Found(_) | BucketAnswer::Absent) => Stage::Lost,
             (stage, _) => stage,
         };

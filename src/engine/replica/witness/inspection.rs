@@ -1,6 +1,5 @@
 //! A look at one epoch in the bucket, which changes nothing (C-385, C-388, C-389).
 
-use base::sabotage;
 use protocol::Incarnation;
 
 use crate::replica::{BucketAnswer, BucketObject, EpochState};
@@ -24,8 +23,7 @@ impl Inspection {
 
     /// Finds out whether the cluster has reached an epoch that this node's log lacks.
     pub fn of_next(epoch: u64) -> Inspection {
-        let next = sabotage!(NoticeUnread, BucketObject::Notice(epoch), BucketObject::Ticket(epoch));
-        Inspection { epoch, next, is_of_present: false, holder: None }
+        Inspection { epoch, next: BucketObject::Notice(epoch), is_of_present: false, holder: None }
     }
 
     /// The object that is to be read.

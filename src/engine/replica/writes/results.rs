@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use base::sabotage;
 use base::time::Time;
 use kv::Outcome;
 use protocol::reply::Reason;
@@ -98,11 +97,8 @@ impl Writes {
     pub fn expire(&mut self, now: Time, effects: &mut Effects) {
         self.pending.expire(now, &mut self.expired);
         for reply_to in self.expired.drain(..) {
-            let reason = Reason::Deadline;
-            let result = WriteResult::Unknown { reason };
-            let result = sabotage!(DefiniteAtDeadline, result, WriteResult::NotExecuted { reason, leader: None });
-            let credit = sabotage!(CreditAtDeadline, false, true);
-            effects.send_result(reply_to, result, credit);
+            let result = WriteResult::Unknown { reason: Reason::Deadline };
+            effects.send_result(reply_to, result, false);
         }
 
         self.expire_waiting(now, effects);

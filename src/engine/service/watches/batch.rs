@@ -3,7 +3,6 @@
 
 use std::sync::Arc;
 
-use base::sabotage;
 use kv::{Cursor, LoggedChange, Pinned, RecordedChange, Revised, Window};
 use protocol::Index;
 use protocol::reply::{Item, Versioned};
@@ -166,7 +165,7 @@ impl EventBatch {
         sources: &mut Sources<'_>,
         wants: impl Fn(&[u8], Index) -> bool,
     ) -> Option<Cursor> {
-        let history = sabotage!(HistoryUnusedByWatches, sources.pinned.history(), None)?.held_from(sources.compacted);
+        let history = sources.pinned.history()?.held_from(sources.compacted);
         if range.with_previous && from.revision < history.oldest_state() {
             return None;
         }

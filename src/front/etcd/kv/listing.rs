@@ -363,8 +363,8 @@ impl Listing {
 
     /// Appends keys until `out` has `end` bytes, or for one step. Returns the number of visits.
     fn write_ascending(&mut self, history: History<'_>, out: &mut Vec<u8>, end: usize) -> Result<u64, Status> {
-        let moment = base::sabotage!(PiecesShowPresent, self.moment.clone(), Moment::at(history.store_revision()));
-        let mut keys = moment.keys(history, (&self.position, upper_bound(&self.span.to)), VISITS_PER_STEP)?;
+        let span = (self.position.as_slice(), upper_bound(&self.span.to));
+        let mut keys = self.moment.keys(history, span, VISITS_PER_STEP)?;
         while out.len() < end {
             let Some(stored) = keys.next() else { break };
             if self.options.lists(&stored.found) {

@@ -312,7 +312,7 @@ impl Watches {
             let revision = if events.bytes > 0 { events.last.min(events.end.revision) } else { events.end.revision };
             self.announced = self.announced.max(revision);
             watch.notify_at = next_notification(context);
-            begin(context, base::sabotage!(WatchHeaderRunsAhead, revision, context.pinned.applied()), watch.id, reply);
+            begin(context, revision, watch.id, reply);
             WatchResponse::write(&mut reply.bytes).fragment(events.end.is_inside_revision());
             self.pending_events += events.count;
             context.scratch.counts.add_pending_events(events.count);

@@ -77,12 +77,12 @@ fn the_entry_that_adds_a_second_voter_is_settled_wherever_it_is_found_c38() {
 }
 
 #[test]
-#[cfg(debug_assertions)]
+#[cfg(planted_bugs)]
 fn sabotage_of_the_second_voters_entry_is_found_c38() {
-    base::sabotage::arm(Some(base::sabotage::Bug::GrowthSentEarly));
-    let (_, known) = grow_on_a_held_disk();
-    base::sabotage::arm(None);
+    let bug = base::sabotage::Bug::GrowthSentEarly;
+    let (_, known) = bug.armed(grow_on_a_held_disk);
     assert_eq!(known, [0, 1]);
+    bug.record_found();
 }
 
 #[test]

@@ -47,12 +47,9 @@ fn reads_at_the_old_leader_do_not_keep_the_holder_waiting_c382() {
 }
 
 #[test]
-#[cfg(debug_assertions)]
+#[cfg(planted_bugs)]
 fn sabotage_a_holder_that_does_not_wait_is_found() {
-    use base::sabotage::{Bug, arm};
-
-    arm(Some(Bug::AloneDespitePromise));
-    let does_overlap = does_lease_overlap();
-    arm(None);
-    assert!(does_overlap);
+    let bug = base::sabotage::Bug::AloneDespitePromise;
+    assert!(bug.armed(does_lease_overlap));
+    bug.record_found();
 }

@@ -101,14 +101,16 @@ fn no_load_takes_a_node_over_its_memory_c94() {
 }
 
 #[test]
-#[ignore = "it takes minutes, and needs cgroups and a program with planted bugs: `.ci/search MINUTES memory` runs it"]
-fn a_run_fails_if_one_charge_is_left_out_c180() {
+#[cfg(planted_bugs)]
+fn sabotage_a_run_fails_if_one_charge_is_left_out_c180() {
     let time = Duration::from_secs(120);
-    let fails = |seed| std::panic::catch_unwind(|| run(seed, time, Some("replies-not-charged"))).err();
+    let bug = base::sabotage::Bug::RepliesNotCharged;
+    let fails = |seed| std::panic::catch_unwind(|| run(seed, time, Some(bug.name()))).err();
     // These seeds have the least memory.
     let failure = [0, 3, 6].into_iter().find_map(fails).expect("a seed finds the bug");
     let failure = failure.downcast::<String>().expect("it has a message");
     assert!(failure.contains("exceeds its accounts") || failure.contains("has ended"), "{failure}");
+    bug.record_found();
 }
 
 fn run(seed: u64, time: Duration, bug: Option<&'static str>) {

@@ -122,9 +122,7 @@ pub(super) fn spawn(dir: &Path, state: &State, node: u32, outlives: Outlives) ->
     }
     // A development cluster is configured by its directory only, not by inherited variables.
     for (name, _) in std::env::vars_os() {
-        let settings = name
-            .to_str()
-            .is_some_and(|name| name.starts_with("RAFTKV_") && name != "RAFTKV_SABOTAGE" && name != "RAFTKV_LOG");
+        let settings = name.to_str().is_some_and(|name| name.starts_with("RAFTKV_") && name != "RAFTKV_LOG");
         if settings {
             command.env_remove(name);
         }

@@ -53,8 +53,7 @@ pub fn is_confirmed(globals: &Globals) -> bool {
     ["y", "yes"].contains(&&*answer.trim().to_lowercase())
 }
 
-/// The warning of `dev`, `serve` and `bench` in any build but the release build. Such a build is slower, and contains
-/// the planted bugs.
+/// The warning of `dev`, `serve` and `bench` in any build but the release build. Such a build is slower.
 pub fn build_warning() -> Option<&'static str> {
     cfg!(debug_assertions).then_some("this build is not for measuring or production; build with --release")
 }
