@@ -53,6 +53,24 @@ const REPLICA_LAYERS: &[&[&str]] = &[
     &["controls"],
 ];
 
+const RUNTIME: &str = "src/server/runtime/";
+
+/// The layers of the server's threads, from the lowest. `shared` has data and knows no thread. `reporter` stands above
+/// the threads whose state it reports, and below those that serve its reports.
+const RUNTIME_LAYERS: &[&[&str]] = &[
+    &["plumbing", "routes", "signals"],
+    &["shared"],
+    &["addresses", "certificates", "handshakes", "memory", "names", "witness"],
+    &["connections", "passwords", "reporter"],
+    &["lifecycle"],
+    &["wal_loop"],
+    &["bulk_worker"],
+    &["io_loop"],
+    &["diagnostics"],
+    &["admin", "raft_loop"],
+    &["mod"],
+];
+
 /// The modules that belong to no layer: a crate's root.
 const UNLAYERED: &[&str] = &["lib"];
 
@@ -154,49 +172,62 @@ fn names_after<'a>(prefix: &str, code: &'a str) -> Vec<&'a str> {
     names
 }
 
-/// The names that a file takes from the replica's root module. `path` is relative to the replica's folder.
-fn names_from_replica<'a>(path: &str, code: &'a str) -> Vec<&'a str> {
+/// The names that a file takes from the root module of `folder`. `path` is relative to that folder.
+fn names_from_root<'a>(folder: &str, path: &str, code: &'a str) -> Vec<&'a str> {
+    let root = folder.trim_end_matches('/').rsplit('/').next().unwrap_or_default();
     let depth = path.trim_end_matches("/mod.rs").split('/').count();
-    [names_after("crate::replica::", code), names_after(&"super::".repeat(depth), code)].concat()
+    [names_after(&format!("crate::{root}::"), code), names_after(&"super::".repeat(depth), code)].concat()
 }
 
-/// The module of the replica that a name in its root module stands for: the name itself, or the source of a re-export.
-fn module_of<'a>(name: &'a str, root: &'a str) -> &'a str {
+/// The module that a name in a root module stands for: the name itself, or the source of a re-export.
+fn module_of<'a>(name: &'a str, root: &'a str, layers: &[&[&str]]) -> &'a str {
     let imports = root.split("use ").skip(1).filter_map(|rest| rest.split(';').next());
     let mut sources = imports.filter(|import| import.split(|c| !is_word(c)).any(|word| word == name));
-    let is_module = REPLICA_LAYERS.concat().contains(&name);
+    let is_module = layers.concat().contains(&name);
     let source = sources.next().map(|import| first_word(import.trim_start_matches("self::")));
     if is_module { name } else { source.unwrap_or("mod") }
 }
 
-#[test]
-fn no_part_of_the_replica_imports_upward_or_sideways() {
+/// Fails if a module in `folder` imports from its own layer or from a higher one.
+#[track_caller]
+fn assert_layers(folder: &str, layers: &[&[&str]]) {
     let mut files = BTreeMap::<&str, String>::new();
-    for line in shipped(REPLICA) {
-        *files.entry(&line.file[REPLICA.len()..]).or_default() += &format!("{}\n", line.code);
+    for line in shipped(folder) {
+        *files.entry(&line.file[folder.len()..]).or_default() += &format!("{}\n", line.code);
     }
     let layer_of = |module: &str| {
-        let layer = REPLICA_LAYERS.iter().position(|layer| layer.contains(&module));
-        layer.unwrap_or_else(|| panic!("add {module} to REPLICA_LAYERS"))
+        let layer = layers.iter().position(|layer| layer.contains(&module));
+        layer.unwrap_or_else(|| panic!("add {module} to the layers of {folder}"))
     };
     let mut imports = Vec::new();
     for (path, code) in &files {
-        let modules = names_from_replica(path, code).into_iter().map(|name| (name, module_of(name, &files["mod.rs"])));
+        let names = names_from_root(folder, path, code).into_iter();
+        let modules = names.map(|name| (name, module_of(name, &files["mod.rs"], layers)));
         imports.extend(modules.filter(|(_, module)| *module != first_word(path)).map(|import| (path, import)));
     }
-    assert!(imports.len() > 100, "found only {} imports", imports.len());
+    assert!(imports.len() > 50, "found only {} imports", imports.len());
     imports.retain(|(path, (_, module))| layer_of(module) >= layer_of(first_word(path)));
-    assert!(imports.is_empty(), "a part may import only from lower layers: {imports:#?}");
+    assert!(imports.is_empty(), "a module may import only from lower layers: {imports:#?}");
 }
 
 #[test]
-fn the_check_of_the_replica_follows_super_and_re_exports() {
+fn no_part_of_the_replica_imports_upward_or_sideways() {
+    assert_layers(REPLICA, REPLICA_LAYERS);
+}
+
+#[test]
+fn no_thread_of_the_server_imports_upward_or_sideways() {
+    assert_layers(RUNTIME, RUNTIME_LAYERS);
+}
+
+#[test]
+fn the_check_of_a_folder_follows_super_and_re_exports() {
     let code =
         "use super::{Effects,\n    memory::Memory};\nuse super::super::Local;\nuse crate::replica::writes::Writes;";
-    assert_eq!(names_from_replica("reads/mod.rs", code), ["writes", "Effects", "memory"]);
-    assert_eq!(names_from_replica("reads/lease.rs", code), ["writes", "Local"]);
+    assert_eq!(names_from_root(REPLICA, "reads/mod.rs", code), ["writes", "Effects", "memory"]);
+    assert_eq!(names_from_root(REPLICA, "reads/lease.rs", code), ["writes", "Local"]);
     let root = "use self::local::Local;\npub use interface::{\n    Effects, Input,\n};\npub struct Replica;";
-    let modules = ["Local", "Input", "memory", "Replica"].map(|name| module_of(name, root));
+    let modules = ["Local", "Input", "memory", "Replica"].map(|name| module_of(name, root, REPLICA_LAYERS));
     assert_eq!(modules, ["local", "interface", "memory", "mod"]);
 }
 

@@ -27,10 +27,10 @@ pub(super) struct Sinks {
 struct OpenSink {
     level: LevelFilter,
     form: Form,
-    place: Place,
+    destination: Destination,
 }
 
-enum Place {
+enum Destination {
     /// Standard error, with the bytes not yet written.
     Console(Vec<u8>),
     File(Box<LogFile>),
@@ -56,13 +56,13 @@ impl Sinks {
     /// Opens the sinks. Fails if a file cannot be opened now. Later failures of a file are tolerated.
     pub(super) fn open(sinks: Vec<Sink>, pattern: Pattern, now: u64) -> io::Result<Sinks> {
         let open = |Sink { output, level, form }| {
-            let place = match output {
-                Output::Console => Place::Console(Vec::new()),
+            let destination = match output {
+                Output::Console => Destination::Console(Vec::new()),
                 Output::File { path, rotation, keep, compress } => {
-                    Place::File(Box::new(LogFile::open(path, rotation, keep, compress, now)?))
+                    Destination::File(Box::new(LogFile::open(path, rotation, keep, compress, now)?))
                 }
             };
-            Ok(OpenSink { level, form, place })
+            Ok(OpenSink { level, form, destination })
         };
         let sinks = sinks.into_iter().map(open).collect::<io::Result<_>>()?;
         Ok(Sinks { sinks, pattern, repeated: Repeated::default(), text: Vec::new(), lines: 0 })
@@ -103,7 +103,7 @@ impl Sinks {
         }
         let mut notices = Vec::new();
         for sink in &mut self.sinks {
-            if let Place::File(file) = &mut sink.place {
+            if let Destination::File(file) = &mut sink.destination {
                 file.tick(now);
                 notices.extend(file.take_notice());
             }
@@ -116,9 +116,9 @@ impl Sinks {
     /// Writes the buffered lines of all sinks.
     pub(super) fn write(&mut self) {
         for sink in &mut self.sinks {
-            match &mut sink.place {
-                Place::Console(text) => write_console(text),
-                Place::File(file) => file.write(),
+            match &mut sink.destination {
+                Destination::Console(text) => write_console(text),
+                Destination::File(file) => file.write(),
             }
         }
     }
@@ -135,7 +135,7 @@ impl Sinks {
         self.write();
         let mut files = 0;
         for sink in &mut self.sinks {
-            if let Place::File(file) = &mut sink.place {
+            if let Destination::File(file) = &mut sink.destination {
                 file.reopen(now);
                 files += 1;
             }
@@ -177,14 +177,14 @@ impl Sinks {
                 }
                 laid_out = Some(sink.form);
             }
-            match &mut sink.place {
-                Place::Console(text) => {
+            match &mut sink.destination {
+                Destination::Console(text) => {
                     text.extend_from_slice(&self.text);
                     if text.len() >= limits::LOG_WRITE_BYTES {
                         write_console(text);
                     }
                 }
-                Place::File(file) => file.line(&self.text, line.at),
+                Destination::File(file) => file.line(&self.text, line.at),
             }
         }
     }

@@ -2,15 +2,10 @@
 //! other threads publish. No thread ever waits for the admin thread, so load on the admin port does not affect the others.
 
 mod dashboard;
-mod etcd_metrics;
 mod logins;
-mod metrics;
 mod openness;
 mod pages;
 mod pending;
-
-pub(super) use etcd_metrics::text as etcd_metrics_text;
-pub(super) use metrics::text as metrics_text;
 
 use std::io;
 use std::sync::Arc;
@@ -19,7 +14,6 @@ use std::time::Duration;
 use base::account::Share;
 use base::metrics::{Counter, Recorder};
 use base::time::Time;
-use engine::service::Verification;
 use log::{debug, info, warn};
 use mio::{Events, Poll};
 use protocol::reply::NodeStatus;
@@ -33,23 +27,27 @@ use crate::net::listen::joined;
 use crate::net::port::Port;
 use crate::net::sockets::{Key, Socket as _, Sockets};
 use crate::runtime::connections::revoked::Revoked;
-use crate::runtime::plumbing::threads::Place;
-use crate::runtime::shared::process::Process;
+use crate::runtime::passwords::Passwords;
+use crate::runtime::plumbing::threads::ThreadHandle;
+use crate::runtime::reporter::Reporter;
 use crate::{limits, system};
+use logins::Logins;
 use pages::Pages;
 use pending::Pending;
 
 /// Starts the admin thread. It has no work to finish at shutdown and is never joined.
 pub(super) fn spawn(
     mut listeners: Listeners,
-    process: Arc<Process>,
+    reporter: Arc<Reporter>,
+    passwords: Arc<Passwords>,
     status_as_json: fn(&NodeStatus) -> String,
 ) -> io::Result<()> {
+    let process = reporter.process.clone();
     let (addresses, probes) = (listeners.addresses(Port::Admin), listeners.addresses(Port::Probes));
     let scheme = if process.config.admin_policy().is_some() { "https" } else { "http" };
-    let (place, recorder) = (Place::in_poll()?, process.recorder());
-    handshakes::spawn_for(&place, Port::Admin, &mut listeners, &process)?;
-    let admin = AdminLoop::new(place, listeners, Pages { process, status_as_json }, recorder)?;
+    let (handle, recorder) = (ThreadHandle::in_poll()?, process.recorder());
+    handshakes::spawn_for(&handle, Port::Admin, &mut listeners, &process)?;
+    let admin = AdminLoop::new(handle, listeners, Pages { process, reporter, status_as_json }, passwords, recorder)?;
     std::thread::Builder::new().name("admin".to_owned()).spawn(move || admin.run())?;
     if !addresses.is_empty() {
         info!(
@@ -64,13 +62,13 @@ pub(super) fn spawn(
 }
 
 struct AdminLoop {
-    place: Place<Poll>,
+    handle: ThreadHandle<Poll>,
     connections: Sockets<Connection>,
     /// Connections that may have something to do.
     ready: Vec<Key>,
     pages: Pages,
     revoked: Revoked,
-    logins: Pending<Verification>,
+    logins: Logins,
     reports: Pending<Answer>,
     /// The bytes of responses that are charged to the clients' account.
     charged: usize,
@@ -79,13 +77,19 @@ struct AdminLoop {
 }
 
 impl AdminLoop {
-    fn new(place: Place<Poll>, listeners: Listeners, pages: Pages, recorder: Recorder) -> io::Result<AdminLoop> {
-        let connections = Sockets::new(place.wait.registry().try_clone()?, listeners)?;
+    fn new(
+        handle: ThreadHandle<Poll>,
+        listeners: Listeners,
+        pages: Pages,
+        passwords: Arc<Passwords>,
+        recorder: Recorder,
+    ) -> io::Result<AdminLoop> {
+        let connections = Sockets::new(handle.wait.registry().try_clone()?, listeners)?;
         Ok(AdminLoop {
-            logins: Pending::new(place.parking.clone()),
-            reports: Pending::new(place.parking.clone()),
+            logins: Logins::new(pages.process.clone(), passwords, handle.parking.clone()),
+            reports: Pending::new(handle.parking.clone()),
             revoked: Revoked::new(&pages.process),
-            place,
+            handle,
             connections,
             ready: Vec::new(),
             pages,
@@ -127,17 +131,17 @@ impl AdminLoop {
         let deadlines = self.connections.iter().map(|(_, connection)| connection.deadline());
         let is_idle = || !self.connections.listeners.has_arrivals() && self.finished().next().is_none();
         let timeout = match deadlines.fold(self.connections.listeners.due(), Time::min) {
-            _ if !self.ready.is_empty() || !self.place.parking.may_sleep(is_idle) => Some(Duration::ZERO),
+            _ if !self.ready.is_empty() || !self.handle.parking.may_sleep(is_idle) => Some(Duration::ZERO),
             Time::NEVER => None,
             Time(0) => Some(Duration::ZERO),
             deadline => Some(Duration::from(deadline.since(system::now())).max(Duration::from_millis(1))),
         };
-        self.place.poll(events, timeout, "the admin thread");
+        self.handle.poll(events, timeout, "the admin thread");
     }
 
     /// The connections for which another thread has finished its work.
     fn finished(&self) -> impl Iterator<Item = Key> + '_ {
-        self.logins.finished().chain(self.reports.finished())
+        self.logins.pending.finished().chain(self.reports.finished())
     }
 
     fn note_ready(&mut self, key: Key) {
@@ -187,9 +191,7 @@ impl AdminLoop {
             let answer = match self.reports.contains(key) {
                 true => self.reports.take(key),
                 false => {
-                    let admit = |why_closed| {
-                        logins::admit(&mut self.logins, (now, key), request, why_closed, stream, &pages.process)
-                    };
+                    let admit = |why_closed| self.logins.admit(now, key, request, stream, why_closed);
                     let ask = |query, caller| {
                         self.reports.begin(key, |respond| dashboard::ask(&pages.process, query, caller, respond))
                     };
@@ -230,7 +232,7 @@ impl AdminLoop {
     }
 
     fn close(&mut self, key: Key) {
-        self.logins.forget(key);
+        self.logins.pending.forget(key);
         self.reports.forget(key);
         drop(self.connections.take(key));
     }

@@ -2,6 +2,8 @@
 //! other ports. A handshake thread accepts connections, distinguishes TLS from plaintext, and hands established connections to its
 //! owner, the listening thread. The handshake thread of the peer port also dials. With `tls = off` there are no handshake threads.
 
+mod sources;
+
 use std::cmp::Reverse;
 use std::io::{self, ErrorKind, Write as _};
 use std::net::SocketAddr;
@@ -17,7 +19,7 @@ use log::debug;
 use mio::{Events, Poll};
 use protocol::reply::Reason;
 
-use super::certificates::Certificates;
+use self::sources::{Source, Sources};
 use crate::net::accept::{InTransit, Listeners, TransitGuard};
 use crate::net::discard::{Discard, Turn};
 use crate::net::keepalive::Keepalive;
@@ -27,8 +29,8 @@ use crate::net::sockets::{Key, Ready, Socket, Sockets};
 use crate::net::stream::{Remote, Stream};
 use crate::net::timeout::timeout;
 use crate::net::tls::{self, Mode};
-use crate::runtime::connections::sources::Sources;
-use crate::runtime::plumbing::threads::{Place, spawn};
+use crate::runtime::plumbing::threads::{ThreadHandle, spawn};
+use crate::runtime::shared::certificates::Certificates;
 use crate::runtime::shared::process::Process;
 use crate::{limits, system};
 
@@ -49,7 +51,7 @@ pub(super) struct Dialler {
 struct HandshakeLoop {
     /// The first of the ports that this thread serves.
     port: Port,
-    place: Place<Poll>,
+    handle: ThreadHandle<Poll>,
     pending: Sockets<Pending>,
     seats: InTransit,
     /// The bytes that are charged for the handshakes of clients.
@@ -95,22 +97,22 @@ enum Stage {
 /// whose handshake is complete. `owner` is the thread that uses `listeners`, and `port` is the first port in `listeners`. The new thread is
 /// never joined.
 pub(super) fn spawn_for(
-    owner: &Place<Poll>,
+    owner: &ThreadHandle<Poll>,
     port: Port,
     listeners: &mut Listeners,
     process: &Arc<Process>,
 ) -> io::Result<Option<Dialler>> {
     let Some(certificates) = process.certificates.clone() else { return Ok(None) };
-    let place = Place::in_poll()?;
-    let (opened, opened_in) = place.link_to(owner);
-    let (calls_out, calls) = owner.link_to(&place);
-    let (called, called_in) = place.link_to(owner);
-    let pending = Sockets::new(place.wait.registry().try_clone()?, listeners.divert(opened_in))?;
+    let handle = ThreadHandle::in_poll()?;
+    let (opened, opened_in) = handle.link_to(owner);
+    let (calls_out, calls) = owner.link_to(&handle);
+    let (called, called_in) = handle.link_to(owner);
+    let pending = Sockets::new(handle.wait.registry().try_clone()?, listeners.divert(opened_in))?;
     let (seats, recorder, process) = (InTransit::default(), process.recorder(), process.clone());
     let thread = HandshakeLoop {
-        sources: Sources::new(place.parking.clone()),
+        sources: Sources::new(handle.parking.clone()),
         port,
-        place,
+        handle,
         pending,
         seats,
         charged: 0,
@@ -121,7 +123,7 @@ pub(super) fn spawn_for(
         process,
         recorder,
     };
-    spawn(&format!("tls-{port:?}").to_lowercase(), thread.place.stop.clone(), move || thread.run())?;
+    spawn(&format!("tls-{port:?}").to_lowercase(), thread.handle.stop.clone(), move || thread.run())?;
     Ok(Some(Dialler { calls: calls_out, called: called_in }))
 }
 
@@ -167,11 +169,11 @@ impl HandshakeLoop {
         let has_output = || self.opened.can_flush() || self.called.can_flush();
         let is_idle = || self.calls.is_empty() && !self.sources.has_answers() && !has_output();
         let timeout = match next {
-            _ if !self.place.parking.may_sleep(is_idle) => Some(Duration::ZERO),
+            _ if !self.handle.parking.may_sleep(is_idle) => Some(Duration::ZERO),
             Time::NEVER => None,
             next => Some(next.since(now).into()),
         };
-        self.place.poll(events, timeout, "a handshake thread");
+        self.handle.poll(events, timeout, "a handshake thread");
     }
 
     /// The maximum number of connections that are in a handshake or queued for the listening thread.
@@ -307,7 +309,7 @@ impl HandshakeLoop {
         let Pending { stream, stage, .. } = &self.pending[key];
         let port = stream.port();
         let is_accepted = !matches!(stage, Stage::Dialling(_));
-        if let Some(source) = is_accepted.then(|| self.certificates.source(stream, &self.process)).flatten() {
+        if is_accepted && let Some(source) = Source::of(stream, &self.certificates, &self.process) {
             let Some(is_covered) = self.sources.is_covered(system::now(), &source) else {
                 self.pending[key].stage = Stage::Resolving;
                 return;

@@ -19,13 +19,13 @@ use kv::Reader;
 use mio::{Events, Poll};
 
 use super::memory;
-use super::raft_loop::{Completions, Requests};
 use crate::logging::throttle::LogThrottle;
 use crate::net::sockets::{Ready, WAKER};
 use crate::net::timeout::timeout;
 use crate::runtime::connections::revoked::Revoked;
 use crate::runtime::plumbing::errands::Inbox;
-use crate::runtime::plumbing::threads::Place;
+use crate::runtime::plumbing::io_link::{Completions, Requests};
+use crate::runtime::plumbing::threads::ThreadHandle;
 use crate::runtime::shared::client_limits::Limit;
 use crate::runtime::shared::live::Copied;
 use crate::{limits, system};
@@ -34,11 +34,11 @@ use newcomers::{Newcomer, Source};
 pub(super) use threads::{IoThreads, spawn_all};
 
 pub(super) struct IoLoop {
-    place: Place<Poll>,
+    handle: ThreadHandle<Poll>,
     source: Source,
     requests: Sender<Requests>,
     completions: Receiver<Completions>,
-    /// See [`IoLink::taken_bytes`](super::raft_loop::IoLink::taken_bytes).
+    /// See [`IoLink::taken_bytes`](crate::runtime::plumbing::io_link::IoLink::taken_bytes).
     taken_bytes: Arc<AtomicU64>,
     host: IoHost,
     connections: Connections,
@@ -53,7 +53,7 @@ pub(super) struct IoLoop {
 
 impl IoLoop {
     fn new(
-        place: Place<Poll>,
+        handle: ThreadHandle<Poll>,
         source: Source,
         (requests, completions): (Sender<Requests>, Receiver<Completions>),
         host: IoHost,
@@ -83,7 +83,7 @@ impl IoLoop {
         let memory = process.config.budgets.memory;
         Ok(IoLoop {
             revoked: Revoked::new(process),
-            place,
+            handle,
             source,
             requests,
             completions,
@@ -123,7 +123,7 @@ impl IoLoop {
         self.host.process.cores.pin_io_thread(self.host.number);
         let mut events = Events::with_capacity(1024);
         let mut evictions = LogThrottle::default();
-        while !self.place.stop.is_asked() {
+        while !self.handle.stop.is_asked() {
             let timeout = self.prepare_to_sleep();
             self.poll(&mut events, timeout);
             let now = system::now();
@@ -196,7 +196,7 @@ impl IoLoop {
     }
 
     fn poll(&mut self, events: &mut Events, timeout: Option<Duration>) {
-        self.place.poll(events, timeout, "an io thread");
+        self.handle.poll(events, timeout, "an io thread");
         for event in events.iter().filter(|event| event.token() != WAKER) {
             let Some(Ready { key, readable, writable, ends }) = self.host.sockets.ready(event) else { continue };
             if readable {
@@ -272,7 +272,7 @@ impl IoLoop {
     }
 
     fn may_sleep(&self) -> bool {
-        self.place.parking.may_sleep(|| {
+        self.handle.parking.may_sleep(|| {
             let has_sockets = match &self.source {
                 Source::Accepts(others) => {
                     others.iter().any(Sender::can_flush) || self.host.sockets.listeners.has_arrivals()
@@ -281,7 +281,7 @@ impl IoLoop {
             };
             let has_input = !self.completions.is_empty() || self.host.has_finished() || !self.errands.is_empty();
             let can_flush = self.requests.can_flush() || self.host.backups.can_flush();
-            !has_sockets && !has_input && !can_flush && !self.place.stop.is_asked()
+            !has_sockets && !has_input && !can_flush && !self.handle.stop.is_asked()
         })
     }
 

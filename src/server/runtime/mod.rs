@@ -1,8 +1,9 @@
 //! The server's threads, their sockets, and the links between them. The node's logic is in [`engine::node`].
 //!
-//! Each thread has a module here, which the second column names. The four other modules are helpers: `shared` has the
-//! state of the process, `lifecycle` the start and the stop, `plumbing` the handling of threads, and `connections` that
-//! of sockets.
+//! Each thread has a module here, which the second column names. The other modules are helpers: `shared` has the data of
+//! the process, and `reporter` makes the status and the metrics from it. `lifecycle` has the start and the stop,
+//! `plumbing` the handling of threads, `connections` that of sockets, and `routes` the choice of listening addresses.
+//! The modules import each other in one order only (`tests/tidy/layers.rs`).
 //!
 //! ```text
 //! io-0 ... io-n    io_loop       clients' sockets                  the only readers of clients
@@ -25,7 +26,8 @@
 //! ```
 //!
 //! Threads communicate over one link in each direction ([`base::mailbox`]). Apart from that they share only `Process`,
-//! the skip list's readers and the memory pool. [`storage::wal`] owns the data directory and documents its contents.
+//! the queues and results of the passwords and witness threads, the skip list's readers and the memory pool.
+//! [`storage::wal`] owns the data directory and documents its contents.
 #![allow(
     clippy::disallowed_types,
     clippy::disallowed_methods,
@@ -52,6 +54,8 @@ mod witness;
 mod connections;
 mod lifecycle;
 mod plumbing;
+mod reporter;
+mod routes;
 mod shared;
 
 use std::io;
@@ -81,24 +85,28 @@ use crate::net::local::{self, LocalListener};
 use crate::net::port::Port;
 use crate::supervisor::{Supervisor, Work};
 use crate::system;
-pub use addresses::lookup::{ask_each, look_up};
-pub use addresses::routes::{Choice, Routes};
 use bulk_worker::BulkWorker;
 use connections::peers::Peers;
 use io_loop::IoThreads;
 use lifecycle::running::Server;
+use lifecycle::start::cannot_start;
 use lifecycle::{start, start_signal, takeover};
 use names::Names;
+use passwords::Passwords;
 use plumbing::errands;
-use plumbing::threads::Place;
+use plumbing::threads::ThreadHandle;
 use raft_loop::RaftLoop;
+use reporter::{FoundLog, Reporter};
+pub use routes::lookup::{ask_each, look_up};
+pub use routes::{Choice, Routes};
 pub use shared::build::build;
 pub use shared::etcd_member::{EtcdMember, InitialMember, Url};
-use shared::process::{FoundLog, Process};
+use shared::process::Process;
 pub use shared::settings::{
     AdminListen, CertifiedHosts, Config, RedisConfig, RequestConfig, Setting, TlsConfig, Written,
 };
 use wal_loop::WalLoop;
+use witness::WitnessThreads;
 
 /// Values and functions that higher layers provide to the server.
 pub struct Hooks {
@@ -183,7 +191,10 @@ fn start(mut config: Config, hooks: &Hooks) -> Result<Server, StartError> {
         replica.count_outages();
     }
     replica.set_clock_record(engine::node::clock_record::read(&disk, &config.data));
-    let process = Arc::new(Process::new(config, disk, build(hooks.commit), now, replica.published(), files, found_log));
+    let process = Arc::new(Process::new(config, disk, build(hooks.commit), now, replica.published(), files));
+    let witness = Arc::new(WitnessThreads::new(process.clone()));
+    let passwords = Arc::new(Passwords::new(process.published.clone(), process.live.logs.clone()));
+    let reporter = Arc::new(Reporter::new(process.clone(), witness.clone(), found_log));
     // A stored freeze must be in force before the first batch, in which this node could already lead (C-314).
     replica.set_frozen(process.freeze.id().is_some());
     process.events.add(::diagnostics::EventKind::Other, format!("node {} started", process.config.id));
@@ -199,20 +210,21 @@ fn start(mut config: Config, hooks: &Hooks) -> Result<Server, StartError> {
     let (handover_done, handed_over) = std::sync::mpsc::channel();
 
     let spawn = || -> io::Result<_> {
-        // A link names the places of both its threads, so all places and links exist before any of them runs.
-        let (raft, bulk) = (Place::in_poll()?, Place::in_poll()?);
+        // A link names the handles of both its threads, so all handles and links exist before any of them runs.
+        let (raft, bulk) = (ThreadHandle::in_poll()?, ThreadHandle::in_poll()?);
         memory::attach(&process, raft.parking.clone());
-        let (log, lookups) = (Place::in_park(), Place::in_park());
+        let (log, lookups) = (ThreadHandle::in_park(), ThreadHandle::in_park());
         let (appends, appends_in) = wal_loop::Appends::to(log.parking.clone());
         let (persisted, persisted_in) = log.link_to(&raft);
         let (jobs, jobs_in) = raft.link_to(&bulk);
         let (done, done_in) = bulk.link_to(&raft);
         let (wanted, wanted_in) = raft.link_to(&lookups);
         let (found, found_in) = lookups.link_to(&raft);
-        let io = IoThreads::new(readers, for_clients, &raft, &bulk, &process)?;
+        let io = IoThreads::new(readers, for_clients, &raft, &bulk, &reporter, &passwords)?;
         let (errands, inbox) = errands::errands(raft.parking.clone());
-        witness::spawn(&process, errands.clone())?;
-        diagnostics::spawn(&process, diagnostics_readers, io.errands, errands)?;
+        witness::spawn(&witness, errands.clone())?;
+        let diagnostics =
+            diagnostics::spawn(reporter.clone(), witness.clone(), diagnostics_readers, io.errands, errands)?;
         let links = raft_loop::Links {
             io: io.links,
             appends,
@@ -222,6 +234,8 @@ fn start(mut config: Config, hooks: &Hooks) -> Result<Server, StartError> {
             names: wanted,
             found: found_in,
             errands: inbox,
+            witness,
+            diagnostics,
         };
         let peers = Peers::new(for_peers, &raft, system::random()?, process.clone())?;
         let raft = RaftLoop::new(raft, replica, peers, links, process.clone(), supervisor.watchdog(), handover_done)
@@ -232,7 +246,7 @@ fn start(mut config: Config, hooks: &Hooks) -> Result<Server, StartError> {
         let bulk = BulkWorker::new(bulk, &wal, space, (snapshots, starts), links, process.clone())?;
         let wal = WalLoop::new(log, wal, (appends_in, persisted), to_bulk, &process).with_takeover(takeover);
         if let Some(listeners) = for_admin {
-            admin::spawn(listeners, process.clone(), hooks.status_as_json)?;
+            admin::spawn(listeners, reporter.clone(), passwords.clone(), hooks.status_as_json)?;
         }
         let of_wal = process.clone();
         let is_removed = move || of_wal.removal.get().is_some();
@@ -242,17 +256,17 @@ fn start(mut config: Config, hooks: &Hooks) -> Result<Server, StartError> {
             vec![raft.spawn()?],
             vec![wal.spawn(process.published.clone(), is_removed)?],
         ];
-        passwords::spawn(process.clone())?;
+        passwords::spawn(passwords)?;
         bulk.spawn()?;
         certificates::spawn(process.clone())?;
-        Names { place: lookups, wanted: wanted_in, found }.spawn()?;
+        Names { handle: lookups, wanted: wanted_in, found }.spawn()?;
         addresses::spawn(process.clone(), bound)?;
         let [for_clients, for_peers] = listening.map(|all| joined(&all));
         info!("node {} listens for clients on {for_clients}, for peers on {for_peers}", process.config.id);
         Ok(threads)
     };
     let threads = spawn().map_err(cannot_start)?;
-    start_signal::send(outset, &supervisor, &process).map_err(cannot_start)?;
+    start_signal::send(outset, &supervisor, &reporter).map_err(cannot_start)?;
     Ok(Server { threads, process, supervisor, handed_over })
 }
 
@@ -316,8 +330,4 @@ fn listen_admin(config: &Config) -> Result<Option<Listeners>, StartError> {
             Ok(None)
         }
     }
-}
-
-fn cannot_start(error: io::Error) -> StartError {
-    StartError { exit_code: exit::IO, text: format!("cannot start: {error}") }
 }

@@ -12,7 +12,7 @@ use engine::node::dial::Attempt;
 use engine::node::links::Target;
 use protocol::NodeId;
 
-use crate::runtime::plumbing::threads::{Place, spawn};
+use crate::runtime::plumbing::threads::{ThreadHandle, spawn};
 use crate::{limits, system};
 
 /// The reason for a name lookup.
@@ -41,7 +41,7 @@ pub(super) struct Found {
 pub(super) type Answer = Result<Vec<String>, String>;
 
 pub(super) struct Names {
-    pub(super) place: Place<Arc<ThreadPark>>,
+    pub(super) handle: ThreadHandle<Arc<ThreadPark>>,
     pub(super) wanted: Receiver<Vec<LookUp>>,
     pub(super) found: Sender<Vec<Found>>,
 }
@@ -60,20 +60,20 @@ struct Lookups {
 impl Names {
     /// Starts the thread. Shutdown does not wait for the thread, because an unfinished lookup can safely be abandoned.
     pub(super) fn spawn(self) -> io::Result<()> {
-        spawn("names", self.place.stop.clone(), move || self.run(look_up)).map(drop)
+        spawn("names", self.handle.stop.clone(), move || self.run(look_up)).map(drop)
     }
 
     /// Runs until the thread is asked to stop.
     fn run(mut self, resolve: fn(&str) -> Answer) {
         let mut lookups = Lookups::default();
         let (sender, answers) = mpsc::channel::<(String, Answer)>();
-        while !self.place.stop.is_asked() {
+        while !self.handle.stop.is_asked() {
             let now = system::now();
             while let Some(mut batch) = self.wanted.take() {
                 for request in batch.drain(..) {
                     if let Some(address) = lookups.ask(now, request, self.found.batch()) {
                         let sender = sender.clone();
-                        let parking = self.place.parking.clone();
+                        let parking = self.handle.parking.clone();
                         let own = address.clone();
                         let started = std::thread::Builder::new().name("lookup".to_owned()).spawn(move || {
                             let answer = resolve(&own);
@@ -90,15 +90,15 @@ impl Names {
             self.found.flush();
 
             let mut answer = None;
-            let (wanted, found, stop) = (&self.wanted, &self.found, &self.place.stop);
+            let (wanted, found, stop) = (&self.wanted, &self.found, &self.handle.stop);
             let is_idle = || {
                 answer = answers.try_recv().ok();
                 answer.is_none() && wanted.is_empty() && !found.can_flush() && !stop.is_asked()
             };
-            if self.place.parking.may_sleep(is_idle) {
-                self.place.wait.sleep((next_timeout != Time::NEVER).then(|| next_timeout.since(now).into()));
+            if self.handle.parking.may_sleep(is_idle) {
+                self.handle.wait.sleep((next_timeout != Time::NEVER).then(|| next_timeout.since(now).into()));
             }
-            self.place.parking.awake();
+            self.handle.parking.awake();
             if let Some((address, answer)) = answer {
                 lookups.answered(system::now(), address, answer, self.found.batch());
             }
@@ -166,7 +166,7 @@ mod tests {
 
     #[test]
     fn a_name_that_gets_no_answer_delays_no_other_c176() {
-        let (own, raft) = (Place::in_park(), Place::in_park());
+        let (own, raft) = (ThreadHandle::in_park(), ThreadHandle::in_park());
         let (mut wanted, wanted_in) = raft.link_to::<Vec<LookUp>, _>(&own);
         let (found, mut found_in) = own.link_to::<Vec<Found>, _>(&raft);
         let stop = own.stop.clone();
@@ -178,7 +178,7 @@ mod tests {
             }
             look_up(address)
         };
-        let names = Names { place: own, wanted: wanted_in, found };
+        let names = Names { handle: own, wanted: wanted_in, found };
         let thread = std::thread::spawn(move || names.run(resolve));
         let addresses = ["dead:1", "no port", "127.0.0.1:7401"];
         wanted.batch().extend((0..).zip(addresses).map(|(number, address)| request(number, address, false)));

@@ -19,7 +19,6 @@ use ring::hmac;
 use super::memory;
 use crate::logging::lock;
 use crate::net::stream::{Origin, Remote, Stream};
-use crate::runtime::shared::process::Process;
 use crate::{limits, system};
 
 /// State shared by the passwords thread and the threads that request verifications.
@@ -71,9 +70,9 @@ pub(super) fn caller_of(stream: &Stream) -> Caller {
 }
 
 /// Starts the passwords thread, which is never joined.
-pub(super) fn spawn(process: Arc<Process>) -> io::Result<()> {
+pub(super) fn spawn(passwords: Arc<Passwords>) -> io::Result<()> {
     let run = move || loop {
-        process.passwords.run_next();
+        passwords.run_next();
     };
     std::thread::Builder::new().name("passwords".to_owned()).spawn(run).map(drop)
 }

@@ -6,19 +6,18 @@
 mod snapshots;
 
 use std::io;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
-use base::mailbox::{Batch, Receiver, Sender};
+use base::mailbox::{Receiver, Sender};
 use base::metrics::{Counter, Measure, Recorder};
 use base::time::{Span, Time};
 use datadir::data_directory::{FormerIdentity, State};
 use diagnostics::EventKind;
-use engine::node::receipt::{Explained, OpenReceipt, Trace, What};
+use engine::node::receipt::{Explained, Trace, What};
 use engine::replica::{
-    Completion, ConditionChange, Effect, Effects, Enrolment, Input, LastCopy, Mark, PeerMessage, Published, Replica,
-    Request, Stop,
+    ConditionChange, Effect, Effects, Enrolment, Input, LastCopy, Mark, PeerMessage, Published, Replica, Request, Stop,
 };
 use kv::memory_policy::Offer;
 use log::{error, info, warn};
@@ -35,43 +34,18 @@ use super::names::{Found, LookUp, Purpose};
 use super::wal_loop::{Appends, Persisted};
 use crate::net::sockets::WAKER;
 use crate::runtime::connections::peers::Peers;
-use crate::runtime::lifecycle::stop::report_missing_copy;
+use crate::runtime::diagnostics::Diagnostics;
+use crate::runtime::lifecycle::start;
+use crate::runtime::lifecycle::stop::{end, report_missing_copy};
 use crate::runtime::plumbing::errands::Inbox;
-use crate::runtime::plumbing::threads::{Place, Running, spawn};
+use crate::runtime::plumbing::io_link::IoLink;
+use crate::runtime::plumbing::threads::{Running, ThreadHandle, spawn};
 use crate::runtime::shared::gauges::PeerGauges;
 use crate::runtime::shared::live::Copied;
 use crate::runtime::shared::process::Process;
+use crate::runtime::witness::WitnessThreads;
 use crate::supervisor::Watchdog;
-use crate::{limits, logging, system};
-
-/// A batch of requests from an io thread.
-#[derive(Default)]
-pub(super) struct Requests {
-    /// The time of the iteration in which the first request was decoded.
-    at: Option<Time>,
-    requests: Vec<Request>,
-    /// The request in this batch that asked for a receipt (a breakdown of its latency), if any.
-    explained: Option<Explained>,
-}
-
-/// A batch of replies for an io thread.
-#[derive(Default)]
-pub(super) struct Completions {
-    pub(super) completions: Vec<Completion>,
-    /// The latency breakdown for one of the completions, if its request asked for a breakdown.
-    pub(super) receipt: Option<OpenReceipt>,
-    /// The sum of [`Completion::applied_bytes`].
-    pub(super) applied_bytes: u64,
-}
-
-/// The links to and from one io thread.
-pub(super) struct IoLink {
-    pub(super) requests: Receiver<Requests>,
-    pub(super) completions: Sender<Completions>,
-    /// The sum of [`Completions::applied_bytes`] of all batches so far, and of those that the io thread has taken.
-    pub(super) produced_bytes: u64,
-    pub(super) taken_bytes: Arc<AtomicU64>,
-}
+use crate::{limits, system};
 
 /// The raft thread's ends of its links.
 pub(super) struct Links {
@@ -85,12 +59,15 @@ pub(super) struct Links {
     pub(super) names: Sender<Vec<LookUp>>,
     pub(super) found: Receiver<Vec<Found>>,
     pub(super) errands: Inbox<Replica>,
+    pub(super) witness: Arc<WitnessThreads>,
+    /// Takes over the connections of members that ask for reports.
+    pub(super) diagnostics: Arc<Diagnostics>,
 }
 
 pub(super) struct RaftLoop {
     replica: Replica,
     peers: Peers,
-    place: Place<Poll>,
+    handle: ThreadHandle<Poll>,
     links: Links,
     fetch: snapshots::Source,
     recorder: Recorder,
@@ -110,75 +87,9 @@ pub(super) struct RaftLoop {
     is_torn: bool,
 }
 
-impl Requests {
-    /// Returns the list of requests, for appending.
-    pub(super) fn requests(&mut self) -> &mut Vec<Request> {
-        &mut self.requests
-    }
-
-    /// Marks a request to get a breakdown of its latency. Only the first request marked in a batch gets the breakdown.
-    pub(super) fn explain(&mut self, explained: Explained) {
-        self.explained.get_or_insert(explained);
-    }
-
-    /// Returns the number of writes in the batch, counting a large write as several. Returns `None` if the batch must wake the raft thread at
-    /// once: it has requests other than writes, a request asks for a latency breakdown, or the batch is too large.
-    pub(super) fn deferrable_writes(&self) -> Option<usize> {
-        let bytes = |request: &Request| match request {
-            Request::Propose { body, .. } => Some(body.len()),
-            Request::Relay { write, .. } => Some(write.body.len()),
-            _ => None,
-        };
-        let bytes = self.requests.iter().map(bytes).sum::<Option<usize>>()?;
-        let writes = self
-            .requests
-            .len()
-            .max(bytes / (engine::limits::PROPOSALS_WAITING_BYTES_MAX / engine::limits::PROPOSALS_WAITING_MAX));
-        (self.explained.is_none() && bytes < limits::PROPOSALS_DEFERRED_BYTES_MAX).then_some(writes)
-    }
-
-    /// Records the time of the first attempt to send this batch.
-    pub(super) fn note_turn(&mut self, now: Time) {
-        self.at.get_or_insert(now);
-    }
-}
-
-impl Batch for Requests {
-    fn is_empty(&self) -> bool {
-        self.requests.is_empty()
-    }
-
-    fn clear(&mut self) {
-        self.requests.clear();
-        (self.at, self.explained) = (None, None);
-    }
-}
-
-impl Batch for Completions {
-    fn is_empty(&self) -> bool {
-        self.completions.is_empty()
-    }
-
-    fn clear(&mut self) {
-        self.completions.clear();
-        self.receipt = None;
-        self.applied_bytes = 0;
-    }
-}
-
-impl IoLink {
-    fn push(&mut self, completion: Completion) {
-        let bytes = completion.applied_bytes() as u64;
-        let batch = self.completions.batch();
-        batch.completions.push(completion);
-        batch.applied_bytes += bytes;
-        self.produced_bytes += bytes;
-    }
-}
-
 impl RaftLoop {
     pub(super) fn new(
-        place: Place<Poll>,
+        handle: ThreadHandle<Poll>,
         replica: Replica,
         peers: Peers,
         links: Links,
@@ -189,7 +100,7 @@ impl RaftLoop {
         RaftLoop {
             replica,
             peers,
-            place,
+            handle,
             links,
             fetch: snapshots::Source::default(),
             recorder: process.recorder(),
@@ -215,7 +126,7 @@ impl RaftLoop {
     }
 
     pub(super) fn spawn(self) -> io::Result<Running> {
-        spawn("raft", self.place.stop.clone(), move || self.run())
+        spawn("raft", self.handle.stop.clone(), move || self.run())
     }
 
     /// Runs until the thread is asked to stop. Each turn takes all input, runs the replica's batches, and then flushes
@@ -230,7 +141,7 @@ impl RaftLoop {
         let mut settings = Copied::default();
         let mut busy = true; // a new replica may already have effects
         loop {
-            if self.place.stop.is_asked() {
+            if self.handle.stop.is_asked() {
                 // The first call of `may_end` can make a safety copy due.
                 busy |= self.ends_by.is_none();
                 if self.may_end() {
@@ -333,11 +244,11 @@ impl RaftLoop {
             let deadline = timers.into_iter().chain(self.ends_by).fold(self.replica.next_deadline(), Time::min);
             Duration::from(deadline.since(now)).min(Duration::from_millis(limits::RAFT_SLEEP_MS_MAX))
         };
-        self.place.poll(events, Some(timeout), "the raft thread");
+        self.handle.poll(events, Some(timeout), "the raft thread");
     }
 
     fn may_sleep(&self) -> bool {
-        self.place.parking.may_sleep(|| {
+        self.handle.parking.may_sleep(|| {
             self.links.io.iter().all(|io| io.requests.is_empty() && !io.completions.can_flush())
                 && self.links.persisted.is_empty()
                 && self.links.done.is_empty()
@@ -346,7 +257,7 @@ impl RaftLoop {
                 && !self.peers.has_mail()
                 && !self.links.jobs.can_flush()
                 && !self.links.names.can_flush()
-                && (self.ends_by.is_some() || !self.place.stop.is_asked())
+                && (self.ends_by.is_some() || !self.handle.stop.is_asked())
                 && (self.has_begun_to_hand_over || !self.process.gauges.is_stopping())
         })
     }
@@ -474,7 +385,7 @@ impl RaftLoop {
             Effect::Clock(record) => self.links.jobs.batch().push(Job::StoreClock(record)),
             Effect::Enrolment(record) => self.links.jobs.batch().push(Job::Enrol(record)),
             Effect::Members(members) => self.set_members(now, &members, seen),
-            Effect::Bucket(request) => self.process.witness.request(request),
+            Effect::Bucket(request) => self.links.witness.request(request),
             Effect::Disconnect(node) => self.peers.disconnect(now, node, &mut self.replica),
         }
     }
@@ -503,7 +414,7 @@ impl RaftLoop {
 
     fn note_configuration(&self, seen: &mut Seen) {
         let Some(after) = self.replica.raft().map(Raft::configuration) else { return };
-        self.process.witness.checks.follow(after, self.process.config.id);
+        self.links.witness.checks.follow(after, self.process.config.id);
         if let Some(before) = seen.configuration.replace(after.clone()) {
             self.process.events.add_member_changes(&before, after);
             if before.pairing.witness != after.pairing.witness {
@@ -528,7 +439,7 @@ impl RaftLoop {
         let renew = |why: &str| -> ! {
             let own = self.replica.hello();
             let former = FormerIdentity { cluster: own.cluster, incarnation: own.incarnation };
-            end(&crate::runtime::lifecycle::start::restart_with_new_disk(&self.process, former, why))
+            end(&start::restart_with_new_disk(&self.process, former, why))
         };
         let text = match mark {
             Some(Mark::Diverged) => directory.mark_unusable(State::Diverged, &text),
@@ -539,15 +450,11 @@ impl RaftLoop {
             Some(Mark::ShortLog | Mark::Stale) => directory.mark_unusable(State::Stale, &text),
             Some(Mark::Reload) => {
                 info!("{text}");
-                end(&crate::runtime::lifecycle::start::restart(&text))
+                end(&start::restart(&text))
             }
             Some(Mark::Enrolled) => {
                 info!("{text}");
-                end(&crate::runtime::lifecycle::start::restart_as(
-                    &self.process,
-                    record.expect("the record has changed"),
-                    &text,
-                ))
+                end(&start::restart_as(&self.process, record.expect("the record has changed"), &text))
             }
             Some(Mark::Removed) | None => text,
         };
@@ -609,13 +516,6 @@ fn begin_trace(now: Time, explained: Explained, requests: &mut Vec<Request>, rep
     if follows && explained.what == What::Write {
         trace.proposed(last(replica).filter(|after| Some(*after) != before));
     }
-}
-
-/// Logs the reason and exits the process.
-pub(super) fn end(stop: &Stop) -> ! {
-    error!("stopping: {}", stop.text);
-    logging::write_stderr(format_args!("{}", stop.text));
-    logging::exit_process(stop.exit_code)
 }
 
 /// The replica's last observed state, used to log and count changes.

@@ -22,7 +22,7 @@ use storage::wal::{Preparer, Wal, WalError, WriteStats, Writes};
 
 use crate::background::{Background, Task};
 use crate::logging::throttle::EventThrottle;
-use crate::runtime::plumbing::threads::{Place, Running, spawn};
+use crate::runtime::plumbing::threads::{Running, ThreadHandle, spawn};
 use crate::runtime::shared::log_rate::LogRate;
 use crate::runtime::shared::process::Process;
 use crate::{limits, logging, system};
@@ -62,7 +62,7 @@ pub(super) struct WalLoop {
     group_bytes_max: usize,
     appends: Receiver<Queued>,
     persisted: Sender<Vec<Persisted>>,
-    place: Place<Arc<ThreadPark>>,
+    handle: ThreadHandle<Arc<ThreadPark>>,
     /// Wakes the bulk worker when a segment must be prepared or recycled.
     bulk_worker: Arc<Parking>,
     recorder: Recorder,
@@ -100,7 +100,7 @@ impl Appends {
 impl WalLoop {
     /// Creates the loop. `bulk_worker` wakes the thread that prepares segments.
     pub(super) fn new(
-        place: Place<Arc<ThreadPark>>,
+        handle: ThreadHandle<Arc<ThreadPark>>,
         wal: Wal,
         (appends, persisted): (Receiver<Queued>, Sender<Vec<Persisted>>),
         bulk_worker: Arc<Parking>,
@@ -112,7 +112,7 @@ impl WalLoop {
             group_bytes_max: process.config.budgets.uncommitted,
             appends,
             persisted,
-            place,
+            handle,
             bulk_worker,
             recorder,
             background,
@@ -133,7 +133,7 @@ impl WalLoop {
         published: Arc<Published>,
         is_removed: impl FnOnce() -> bool + Send + 'static,
     ) -> io::Result<Running> {
-        spawn("wal", self.place.stop.clone(), move || {
+        spawn("wal", self.handle.stop.clone(), move || {
             self.writer.begin_run().unwrap_or_else(|error| fail(&error));
             self.run(|| published.durable_commit());
             self.writer.note_committed(system::now(), published.durable_commit());
@@ -162,14 +162,14 @@ impl WalLoop {
             // This follows the appends, because a refusal must be stored with the index that it protects (C-284).
             self.writer.note_committed(system::now(), committed());
             if group.is_empty() {
-                if self.place.stop.is_asked() {
+                if self.handle.stop.is_asked() {
                     return;
                 }
                 self.rest(last_commit, &mut written);
                 continue;
             }
             let Some((committed, bytes)) = self.commit(&mut group) else {
-                if self.place.stop.is_asked() {
+                if self.handle.stop.is_asked() {
                     return; // nothing in the group has been acknowledged
                 }
                 self.wait_for_space(&mut queue);
@@ -190,7 +190,7 @@ impl WalLoop {
 
     /// Waits while the log has used up what the last check of the disk has granted. A long wait counts as a stall.
     fn await_check(&mut self) {
-        while self.log_rate.awaits_check() && !self.place.stop.is_asked() {
+        while self.log_rate.awaits_check() && !self.handle.stop.is_asked() {
             self.persisted.flush();
             if self.pauses.record(system::now(), 1).is_some() {
                 warn!("writes wait for the next check of the free disk space: the disk is slow, or nearly full");
@@ -245,7 +245,7 @@ impl WalLoop {
 
     /// A limited rate needs small groups. These empty the queue too slowly for a vote or a stop.
     fn group_limit(&self, queue: &VecDeque<Queued>) -> usize {
-        let is_urgent = || self.place.stop.is_asked() || queue.iter().any(|queued| queued.append.hard_state.is_some());
+        let is_urgent = || self.handle.stop.is_asked() || queue.iter().any(|queued| queued.append.hard_state.is_some());
         let paced = self.log_rate.group_bytes_max(self.last_sync).filter(|_| !is_urgent());
         paced.map_or(self.group_bytes_max, |paced| paced.min(self.group_bytes_max))
     }
@@ -301,11 +301,11 @@ impl WalLoop {
     }
 
     fn sleep_before_retry(&mut self) {
-        let stop = &self.place.stop;
-        if self.place.parking.may_sleep(|| !stop.is_asked()) {
-            self.place.wait.sleep(Some(Duration::from_millis(limits::NO_SPACE_RETRY_MS)));
+        let stop = &self.handle.stop;
+        if self.handle.parking.may_sleep(|| !stop.is_asked()) {
+            self.handle.wait.sleep(Some(Duration::from_millis(limits::NO_SPACE_RETRY_MS)));
         }
-        self.place.parking.awake();
+        self.handle.parking.awake();
     }
 
     /// Handles an idle log. After a quiet period, records that earlier writes were synced (C-3, C-200).
@@ -324,11 +324,11 @@ impl WalLoop {
         }
         let due = confirm_due.into_iter().chain(self.writer.update_due()).min();
         let timeout = due.map(|end| Duration::from(end.since(now)));
-        let (appends, persisted, stop) = (&self.appends, &self.persisted, &self.place.stop);
-        if self.place.parking.may_sleep(|| appends.is_empty() && !persisted.can_flush() && !stop.is_asked()) {
-            self.place.wait.sleep(timeout);
+        let (appends, persisted, stop) = (&self.appends, &self.persisted, &self.handle.stop);
+        if self.handle.parking.may_sleep(|| appends.is_empty() && !persisted.can_flush() && !stop.is_asked()) {
+            self.handle.wait.sleep(timeout);
         }
-        self.place.parking.awake();
+        self.handle.parking.awake();
     }
 
     fn wake_preparer(&self, preparer: &Preparer) {
@@ -415,7 +415,7 @@ mod tests {
     }
 
     fn wal_loop(
-        place: Place<Arc<ThreadPark>>,
+        handle: ThreadHandle<Arc<ThreadPark>>,
         wal: Wal,
         (appends, persisted): (Receiver<Queued>, Sender<Vec<Persisted>>),
         metrics: &Metrics,
@@ -429,8 +429,8 @@ mod tests {
             group_bytes_max: usize::MAX,
             appends,
             persisted,
-            place,
-            bulk_worker: Place::in_park().parking,
+            handle,
+            bulk_worker: ThreadHandle::in_park().parking,
             recorder: metrics.recorder(),
             background: Background::default(),
         }
@@ -442,15 +442,15 @@ mod tests {
         let disk = Disk::virtual_(VirtualDisk::new());
         let dir = Path::new("/data");
         let (wal, _) = Wal::open(&disk, dir, Options::new(NodeId(0), 7)).expect("a new directory");
-        let (place, raft) = (Place::in_park(), Place::in_park());
-        let (appends, appends_in) = Appends::to(place.parking.clone());
-        let (persisted, mut persisted_in) = place.link_to::<Vec<Persisted>, _>(&raft);
+        let (handle, raft) = (ThreadHandle::in_park(), ThreadHandle::in_park());
+        let (appends, appends_in) = Appends::to(handle.parking.clone());
+        let (persisted, mut persisted_in) = handle.link_to::<Vec<Persisted>, _>(&raft);
         for term in 1..=50 {
             appends.send(vote(term).append);
         }
         let metrics = Metrics::default();
-        place.stop.ask(); // exits once the queue is empty
-        wal_loop(place, wal, (appends_in, persisted), &metrics).run(Index::default);
+        handle.stop.ask(); // exits once the queue is empty
+        wal_loop(handle, wal, (appends_in, persisted), &metrics).run(Index::default);
 
         let batch = persisted_in.take().expect("all came back");
         let came_back: Vec<(u64, Term)> =
@@ -481,10 +481,10 @@ mod tests {
     /// Counterexample: groups are larger than the longest pause makes up for, so the log outruns a slow snapshot.
     #[test]
     fn a_limited_rate_limits_the_size_of_a_group_c41() {
-        let place = Place::in_park();
-        let raft = Place::in_park();
-        let (appends, appends_in) = Appends::to(place.parking.clone());
-        let (persisted, _persisted_in) = place.link_to::<Vec<Persisted>, _>(&raft);
+        let handle = ThreadHandle::in_park();
+        let raft = ThreadHandle::in_park();
+        let (appends, appends_in) = Appends::to(handle.parking.clone());
+        let (persisted, _persisted_in) = handle.link_to::<Vec<Persisted>, _>(&raft);
         let mut last = Position::origin(ClusterId(1));
         for sequence in 1..=10 {
             let entry = Entry::after(&last, Term(1), EntryKind::Command, vec![7; 1_000]);
@@ -492,7 +492,7 @@ mod tests {
             let append = Append { entries: vec![entry], ..Append::empty(AppendSequence(sequence)) };
             appends.send(append);
         }
-        let mut wal_loop = wal_loop(place, formed_wal(), (appends_in, persisted), &Metrics::default());
+        let mut wal_loop = wal_loop(handle, formed_wal(), (appends_in, persisted), &Metrics::default());
         let mut queue = VecDeque::new();
         let mut group = Vec::new();
         wal_loop.log_rate.limit(Some(1));
@@ -508,12 +508,12 @@ mod tests {
     /// The second append wakes the thread, which must not end the pause. A slow machine only lengthens the time.
     #[test]
     fn a_limited_rate_delays_the_next_commit_until_the_pause_is_over_c41() {
-        let place = Place::in_park();
-        let raft = Place::in_park();
-        let (appends, appends_in) = Appends::to(place.parking.clone());
-        let (persisted, mut persisted_in) = place.link_to::<Vec<Persisted>, _>(&raft);
+        let handle = ThreadHandle::in_park();
+        let raft = ThreadHandle::in_park();
+        let (appends, appends_in) = Appends::to(handle.parking.clone());
+        let (persisted, mut persisted_in) = handle.link_to::<Vec<Persisted>, _>(&raft);
         let metrics = Metrics::default();
-        let wal_loop = wal_loop(place, formed_wal(), (appends_in, persisted), &metrics);
+        let wal_loop = wal_loop(handle, formed_wal(), (appends_in, persisted), &metrics);
         // At this rate, every commit is followed by the longest pause.
         wal_loop.log_rate.limit(Some(1));
         let pause = wal_loop.log_rate.pause_after(1, Span::ZERO);

@@ -20,15 +20,15 @@ use crate::limits::tls::{CA_CERTIFICATES_MAX, CHAIN_BYTES_MAX};
 /// The contents of all TLS files. Comparing contents detects every kind of change: in place, by rename, or through a symlink.
 #[derive(PartialEq, Eq)]
 pub struct Contents {
-    node: Option<(Pair, PemFile)>,
-    dialling: Option<Pair>,
-    server: Option<Pair>,
+    node: Option<(KeyPairPem, PemFile)>,
+    dialling: Option<KeyPairPem>,
+    server: Option<KeyPairPem>,
     client_ca: Option<PemFile>,
     crls: Vec<PemFile>,
 }
 
 #[derive(PartialEq, Eq)]
-struct Pair {
+struct KeyPairPem {
     cert: PemFile,
     key: PemFile,
 }
@@ -67,7 +67,7 @@ pub struct Identity {
 impl Contents {
     pub fn read(files: &Files) -> Result<Contents, FileError> {
         let pair = |[cert, key]: [&'static str; 2], paths: &KeyPair| {
-            Ok(Pair { cert: PemFile::read(cert, &paths.cert)?, key: PemFile::read(key, &paths.key)? })
+            Ok(KeyPairPem { cert: PemFile::read(cert, &paths.cert)?, key: PemFile::read(key, &paths.key)? })
         };
         let node =
             |(own, ca): &(KeyPair, PathBuf)| Ok((pair(["tls-cert", "tls-key"], own)?, PemFile::read("tls-ca", ca)?));
@@ -173,7 +173,7 @@ impl Contents {
     }
 }
 
-impl Pair {
+impl KeyPairPem {
     /// Verifies a node's certificate. Returns it with the validity that ends first on its path. `of_cas` has that of each CA.
     fn identity(
         &self,

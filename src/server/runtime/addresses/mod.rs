@@ -1,59 +1,32 @@
 //! Follows the machine's addresses while the node runs (C-330).
 //!
 //! The thread `addresses` checks each second whether the machine still has the addresses that the node listens on. It
-//! listens on the new addresses of the node's names and [`routes`], and publishes what is still wrong ([`reach`]). A
+//! listens on the new addresses of the node's names and [`Routes`], and publishes what is still wrong ([`problems`]). A
 //! lookup is likely to hang just when an address is lost, so the thread `own-names` does the lookups. A node that
 //! listens only on wildcards and on loopback has neither thread.
 
-pub(super) mod lookup;
-mod reach;
-mod record;
-pub(super) mod routes;
+mod problems;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io;
-use std::net::{IpAddr, SocketAddr};
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, Weak};
+use std::net::SocketAddr;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use client::Address;
-use crossbeam_channel::{Receiver, Sender, bounded, select};
-use health::{Finding, Kind};
+use crossbeam_channel::{Receiver, bounded, select};
 use log::{info, warn};
-use mio::net::TcpStream;
 
 use crate::limits;
-use crate::logging::lock;
 use crate::net::bound::Bound;
 use crate::net::listen::{Endpoint, HostName, has_address, is_outside, listen_too};
 use crate::net::timeout::timeout;
 use crate::net::tls::is_loopback;
+use crate::runtime::routes::lookup::{Answer, look_up, look_up_members};
+use crate::runtime::routes::{Choice, Routes};
 use crate::runtime::shared::process::Process;
 use crate::runtime::shared::settings::Config;
-use lookup::{Answer, look_up, look_up_members};
-use reach::{Advertised, Listening, Reach};
-use routes::{Choice, Routes};
-
-/// The state of the node's addresses, as the other threads see it.
-pub(super) struct Addresses {
-    /// A copy of [`Reach::is_unreachable`], which the raft thread reads without a lock. It publishes no other data.
-    is_unreachable: AtomicBool,
-    state: Mutex<State>,
-    /// This node's and the member's address on each connection that the raft thread has just made or accepted.
-    reached: (Sender<[IpAddr; 2]>, Receiver<[IpAddr; 2]>),
-}
-
-#[derive(Default)]
-struct State {
-    reach: Reach,
-    /// The reason why the record of the interfaces is not durable.
-    unstored: Option<String>,
-    /// The warnings about open access that a start with the new addresses would have (C-281).
-    open_access: BTreeSet<String>,
-    /// [`Config::admits_any_host`] holds for one of the new addresses.
-    admits_any_host: bool,
-}
+use problems::{AddressProblems, Advertised, Listening};
 
 /// The results of one round of lookups.
 struct Lookups {
@@ -76,51 +49,6 @@ struct AddressLoop {
     /// The sockets of the start, which stay open for as long as the machine has their addresses. One that a
     /// route has chosen does not, because the start may have come before the private network.
     started_with: Vec<SocketAddr>,
-}
-
-impl Default for Addresses {
-    fn default() -> Addresses {
-        let reached = bounded(base::limits::MEMBERS_MAX);
-        Addresses { is_unreachable: AtomicBool::new(false), state: Mutex::default(), reached }
-    }
-}
-
-impl Addresses {
-    /// Returns false while the node knows that native clients cannot reach it at its advertised address.
-    #[inline]
-    pub(super) fn is_reachable(&self) -> bool {
-        !self.is_unreachable.load(Ordering::Relaxed)
-    }
-
-    /// Reports a new connection with a member. It never blocks.
-    pub(super) fn reached(&self, socket: &TcpStream) {
-        let (Ok(own), Ok(member)) = (socket.local_addr(), socket.peer_addr()) else { return };
-        // No thread reads these if no address can change.
-        let _ = self.reached.0.try_send([own, member].map(|address| address.ip().to_canonical()));
-    }
-
-    /// The reason for which the node is not ready, if it has lost an address.
-    pub(super) fn loss(&self) -> Option<Finding> {
-        lock(&self.state).reach.loss.clone().map(|text| Finding::new(Kind::TaskFailed, text))
-    }
-
-    pub(super) fn finding(&self) -> Option<Finding> {
-        lock(&self.state).problem().map(|text| Finding::new(Kind::TaskFailed, text))
-    }
-
-    pub(super) fn open_access(&self) -> BTreeSet<String> {
-        lock(&self.state).open_access.clone()
-    }
-
-    pub(super) fn admits_any_host(&self) -> bool {
-        lock(&self.state).admits_any_host
-    }
-}
-
-impl State {
-    fn problem(&self) -> Option<String> {
-        self.reach.problem().or(self.unstored.as_deref()).map(str::to_owned)
-    }
 }
 
 /// Starts the threads, if an address of `bound` can change. They have no work to finish, and are never joined.
@@ -187,7 +115,7 @@ impl AddressLoop {
     /// Runs until a thread that accepts has ended.
     fn run(mut self, lookups: &Receiver<Lookups>) {
         let interval = Duration::from(timeout(limits::ADDRESS_CHECK_MS));
-        let reached = self.process.addresses.reached.1.clone();
+        let reached = self.process.addresses.connections();
         loop {
             select! {
                 recv(lookups) -> lookups => match lookups {
@@ -208,8 +136,8 @@ impl AddressLoop {
             let unstored =
                 unstored.map(|failed| format!("cannot record the interface that leads to the members: {failed}"));
             let Some(endpoints) = self.endpoints.iter().map(Weak::upgrade).collect::<Option<Vec<_>>>() else { return };
-            let reach = self.check(&endpoints, &choice);
-            self.publish(reach, unstored);
+            let problems = self.check(&endpoints, &choice);
+            self.publish(problems, unstored);
         }
     }
 
@@ -221,7 +149,7 @@ impl AddressLoop {
         self.routes.resolved(lookups.members);
     }
 
-    fn check(&mut self, endpoints: &[Arc<Bound>], choice: &Choice) -> Reach {
+    fn check(&mut self, endpoints: &[Arc<Bound>], choice: &Choice) -> AddressProblems {
         let mut listening = Vec::new();
         for (bound, host) in endpoints.iter().zip(&self.hosts) {
             let obstacle = host.as_ref().and_then(|host| self.follow(bound, host, choice, endpoints).err());
@@ -237,18 +165,20 @@ impl AddressLoop {
         self.advertised.judge(&listening, |address| has_address(address) == Some(true))
     }
 
-    fn publish(&self, reach: Reach, unstored: Option<String>) {
+    /// `unstored` is the reason why the record of the interfaces is not durable.
+    fn publish(&self, problems: AddressProblems, unstored: Option<String>) {
         let addresses = &self.process.addresses;
-        addresses.is_unreachable.store(reach.is_unreachable, Ordering::Relaxed);
-        let mut state = lock(&addresses.state);
-        let before = state.problem();
-        state.reach = reach;
-        state.unstored = unstored;
-        match state.problem() {
-            problem if problem == before => {}
-            Some(problem) => warn!("{problem}"),
-            None => info!("this node's addresses are in order again"),
+        let problem = problems.problem().map(str::to_owned).or(unstored);
+        addresses.set_reachable(!problems.is_unreachable);
+        let mut state = addresses.state();
+        if problem != state.problem {
+            match &problem {
+                Some(problem) => warn!("{problem}"),
+                None => info!("this node's addresses are in order again"),
+            }
         }
+        state.loss = problems.loss;
+        state.problem = problem;
     }
 
     /// Listens on the machine's addresses that the endpoint's name has gained. An error says what prevents that.
@@ -290,7 +220,7 @@ impl AddressLoop {
     fn announce(&self, endpoint: &Endpoint, address: SocketAddr, open_access: &[String]) {
         let Endpoint { name, port, .. } = endpoint;
         info!("{name} has a new address: this node listens for {} on {address}, too", port.audience());
-        let mut state = lock(&self.process.addresses.state);
+        let mut state = self.process.addresses.state();
         state.open_access.extend(open_access.iter().cloned());
         state.admits_any_host |= self.process.config.admits_any_host_at(endpoint, address);
     }

@@ -8,8 +8,8 @@ use engine::service::{Caller, Refusal};
 use protocol::reply::Reason;
 
 use crate::net::http::{Answer, Request, Status};
-use crate::runtime::diagnostics::Reported;
 use crate::runtime::shared::process::Process;
+use crate::runtime::shared::queries::Reported;
 
 const STYLE: &str = include_str!("dashboard/style.css");
 /// The scripts share one scope. Each uses only those before it.
@@ -61,11 +61,7 @@ pub(super) fn ask(
     caller: Caller,
     respond: Box<dyn FnOnce(Answer) + Send>,
 ) -> Option<Answer> {
-    process
-        .diagnostics
-        .ask(query, caller, move |report| respond(answer(report)))
-        .err()
-        .map(|refusal| answer(Err(refusal)))
+    process.queries.ask(query, caller, move |report| respond(answer(report))).err().map(|refusal| answer(Err(refusal)))
 }
 
 fn answer(report: Reported) -> Answer {

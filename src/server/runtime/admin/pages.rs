@@ -8,18 +8,20 @@ use engine::service::{Caller, Refusal};
 use health::{Finding, Kind, Question};
 use protocol::reply::{NodeStatus, Reason};
 
-use super::{dashboard, metrics, openness};
+use super::{dashboard, openness};
 use crate::net::http::{Answer, Request, Status};
 use crate::net::port::Port;
 use crate::net::stream::{Origin, Stream};
 use crate::net::tls::{Mode, Policy};
 use crate::runtime::diagnostics::audit;
 use crate::runtime::passwords::caller_of;
+use crate::runtime::reporter::Reporter;
 use crate::runtime::shared::process::Process;
 
 /// The data sources of the admin pages.
 pub(super) struct Pages {
     pub(super) process: Arc<Process>,
+    pub(super) reporter: Arc<Reporter>,
     /// Formats a status as the command line does.
     pub(super) status_as_json: fn(&NodeStatus) -> String,
 }
@@ -41,7 +43,7 @@ impl Pages {
         }
         if let Some(question) = Question::of(path, &request.query) {
             let question = if self.process.config.etcd.is_some() { question.under_etcd_flags() } else { question };
-            let result = self.process.vitals(now).answer_question(question);
+            let result = self.reporter.vitals(now).answer_question(question);
             return Some(if question.is_json { health_answer(result) } else { probe_answer(result) });
         }
         let query = match dashboard::query_of(request) {
@@ -66,10 +68,10 @@ impl Pages {
             "/" => dashboard::page(),
             "/metrics" => {
                 let content_type = "text/plain; version=0.0.4; charset=utf-8";
-                Answer::new(Status::Ok, content_type, metrics::text(&self.process, now))
+                Answer::new(Status::Ok, content_type, self.reporter.metrics(now))
             }
             "/status" => {
-                let body = format!("{}\n", (self.status_as_json)(&self.process.status(now)));
+                let body = format!("{}\n", (self.status_as_json)(&self.reporter.status(now)));
                 Answer::new(Status::Ok, "application/json", body)
             }
             _ => Answer::text(

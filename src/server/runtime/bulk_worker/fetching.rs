@@ -15,8 +15,8 @@ use crate::net::keepalive::Keepalive;
 use crate::net::peer::{PeerConnection, Turn};
 use crate::net::stream::Stream;
 use crate::net::tls;
-use crate::runtime::certificates::Certificates;
 use crate::runtime::connections::revoked::{self, Revoked};
+use crate::runtime::shared::certificates::Certificates;
 
 /// The poll token of the fetch connection. Token 1 is the thread's waker, and connections being served use higher tokens.
 const TOKEN: Token = Token(0);

@@ -28,14 +28,15 @@ use raft::LogReadRequest;
 use storage::space::Space;
 use storage::wal::{LogReader, Preparer, Wal};
 
-use super::{raft_loop, wal_loop};
+use super::wal_loop;
 use crate::background::{Background, Task};
 use crate::logging::throttle::LogThrottle;
 use crate::net::peer::PeerConnection;
 use crate::net::sockets::WAKER;
 use crate::runtime::connections::peers::Fetcher;
 use crate::runtime::connections::revoked::Revoked;
-use crate::runtime::plumbing::threads::{Place, spawn};
+use crate::runtime::lifecycle::stop;
+use crate::runtime::plumbing::threads::{ThreadHandle, spawn};
 use crate::runtime::shared::process::Process;
 use crate::{limits, system};
 use disk_space::SpaceMonitor;
@@ -94,7 +95,7 @@ pub(super) struct BulkWorker {
     fetching: Fetching,
     revoked: Revoked,
     links: Links,
-    place: Place<Poll>,
+    handle: ThreadHandle<Poll>,
     process: Arc<Process>,
 }
 
@@ -110,14 +111,14 @@ pub(super) struct Links {
 impl BulkWorker {
     /// Creates a worker that prepares and reads the segments of `wal`, and manages the reserves in `space`.
     pub(super) fn new(
-        place: Place<Poll>,
+        handle: ThreadHandle<Poll>,
         wal: &Wal,
         space: Space,
         (snapshots, starts): (SnapshotWorker, Starts),
         links: Links,
         process: Arc<Process>,
     ) -> io::Result<BulkWorker> {
-        let registry = || place.wait.registry().try_clone();
+        let registry = || handle.wait.registry().try_clone();
         Ok(BulkWorker {
             reader: wal.reader(),
             preparer: wal.preparer(),
@@ -132,21 +133,21 @@ impl BulkWorker {
             fetching: Fetching::new(registry()?, process.certificates.clone()),
             revoked: Revoked::new(&process),
             links,
-            place,
+            handle,
             process,
         })
     }
 
     /// Starts the thread. It is never joined: unfinished work starts over after a restart.
     pub(super) fn spawn(self) -> io::Result<()> {
-        spawn("bulk", self.place.stop.clone(), move || self.run()).map(drop)
+        spawn("bulk", self.handle.stop.clone(), move || self.run()).map(drop)
     }
 
     /// Runs until the thread is asked to stop.
     fn run(mut self) {
         let mut events = Events::with_capacity(64);
         let mut next = Time(0);
-        while !self.place.stop.is_asked() {
+        while !self.handle.stop.is_asked() {
             self.sleep(&mut events, next);
             for event in events.iter().filter(|event| event.token() != WAKER) {
                 self.serving.ready(event);
@@ -171,12 +172,12 @@ impl BulkWorker {
         } else {
             Duration::ZERO
         };
-        self.place.poll(events, Some(timeout), "the bulk worker");
+        self.handle.poll(events, Some(timeout), "the bulk worker");
     }
 
     fn may_sleep(&self) -> bool {
-        let (Links { jobs, clients, done }, stop, preparer) = (&self.links, &self.place.stop, &self.preparer);
-        self.place.parking.may_sleep(|| {
+        let (Links { jobs, clients, done }, stop, preparer) = (&self.links, &self.handle.stop, &self.preparer);
+        self.handle.parking.may_sleep(|| {
             let is_idle = jobs.is_empty() && clients.iter().all(Receiver::is_empty);
             is_idle && !done.can_flush() && !stop.is_asked() && !preparer.needed()
         })
@@ -280,7 +281,7 @@ impl BulkWorker {
                      second's writes may be lost; start the node again",
                     path.display()
                 );
-                raft_loop::end(&Stop { exit_code: exit::TRY_AGAIN, text, mark: None });
+                stop::end(&Stop { exit_code: exit::TRY_AGAIN, text, mark: None });
             }
         }
         self.directory_due

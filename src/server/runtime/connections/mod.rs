@@ -3,4 +3,3 @@
 pub(super) mod peers;
 pub(super) mod revoked;
 pub(super) mod socket_buffers;
-pub(super) mod sources;

@@ -38,7 +38,7 @@ use crate::net::stream::Stream;
 use crate::net::tls;
 use crate::runtime::handshakes::{self, Dialler};
 use crate::runtime::names::{self, Answer, LookUp};
-use crate::runtime::plumbing::threads::Place;
+use crate::runtime::plumbing::threads::ThreadHandle;
 use crate::runtime::shared::process::Process;
 use crate::{limits, system};
 use greeting::refusal_in;
@@ -110,18 +110,18 @@ impl Peers {
     /// Registers the listeners.
     pub(in crate::runtime) fn new(
         mut listeners: Listeners,
-        place: &Place<Poll>,
+        handle: &ThreadHandle<Poll>,
         seed: u64,
         process: Arc<Process>,
     ) -> io::Result<Peers> {
         let own = process.config.id;
         let budgets = process.config.budgets;
-        let dialler = handshakes::spawn_for(place, Port::Peers, &mut listeners, &process)?;
+        let dialler = handshakes::spawn_for(handle, Port::Peers, &mut listeners, &process)?;
         let initial_members = process.config.etcd.iter().flat_map(|member| &member.initial_cluster);
         let peer_urls: Vec<Vec<String>> =
             initial_members.map(|member| member.peer_urls.iter().map(|url| url.text.clone()).collect()).collect();
         Ok(Peers {
-            connections: Sockets::new(place.wait.registry().try_clone()?, listeners)?,
+            connections: Sockets::new(handle.wait.registry().try_clone()?, listeners)?,
             dialler,
             links: Links::new(own, process.config.members.clone(), &process.config.join, seed)
                 .with_peer_urls(&peer_urls),

@@ -10,7 +10,7 @@ use log::info;
 use crate::net::sockets::{Key, Socket, Sockets};
 use crate::net::stream::Stream;
 use crate::net::tls::Credentials;
-use crate::runtime::certificates::Certificates;
+use crate::runtime::shared::certificates::Certificates;
 use crate::runtime::shared::process::Process;
 
 /// The reason for closing such a connection.

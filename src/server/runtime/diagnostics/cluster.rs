@@ -22,7 +22,7 @@ use protocol::users::DEFAULT_NAME;
 
 use super::access::Asker;
 use super::peers::{Answered, NoAnswer, PeerThreads, encoded_reply};
-use super::{Reported, freeze, leases, orders, thread_is_busy, timeline, witness};
+use super::{Diagnostics, Reported, freeze, leases, orders, thread_is_busy, timeline, witness};
 use crate::runtime::shared::process::Process;
 use crate::system;
 
@@ -39,6 +39,7 @@ type Gathered<T> = Result<(Vec<(u32, T)>, Vec<Missing>), Refusal>;
 
 pub(super) struct Survey {
     process: Arc<Process>,
+    diagnostics: Arc<Diagnostics>,
     reader: Reader,
     peers: PeerThreads,
     /// The charges for the report that is being built.
@@ -46,8 +47,14 @@ pub(super) struct Survey {
 }
 
 impl Survey {
-    pub(super) fn new(process: Arc<Process>, reader: Reader) -> Survey {
-        Survey { process, reader, peers: PeerThreads::default(), charges: Vec::new() }
+    pub(super) fn new(diagnostics: Arc<Diagnostics>, reader: Reader) -> Survey {
+        Survey {
+            process: diagnostics.process.clone(),
+            diagnostics,
+            reader,
+            peers: PeerThreads::default(),
+            charges: Vec::new(),
+        }
     }
 
     pub(super) fn report(&mut self, query: &Query, caller: Caller) -> Reported {
@@ -82,8 +89,8 @@ impl Survey {
             }
             Query::Witness(step) => {
                 asker.check_admin()?;
-                let process = self.process.clone();
-                witness::carry_out(&process, step, &asker, &mut |trial| self.gather(&Query::NodeWitness { trial }))?
+                let diagnostics = self.diagnostics.clone();
+                witness::carry_out(&diagnostics, step, &asker, &mut |trial| self.gather(&Query::NodeWitness { trial }))?
                     .to_json()
             }
             Query::Statuses => asker.check_admin().and_then(|()| self.statuses())?.to_json(),
@@ -91,7 +98,7 @@ impl Survey {
             Query::Top => asker.check_admin().and_then(|()| self.top())?.to_json(),
             Query::Fitness => asker.check_admin().and_then(|()| self.fitness())?.to_json(),
             Query::Leases { after } => {
-                let mut page = leases::page(&self.process, &mut self.reader, &mut asker, *after)?;
+                let mut page = leases::page(&self.diagnostics.raft, &mut self.reader, &mut asker, *after)?;
                 let holders = if page.leases.is_empty() { Holders::new() } else { self.holders()? };
                 let (own, is_admin) = (asker.users.name_of(asker.user), asker.users.is_admin(asker.user));
                 for lease in
@@ -102,7 +109,7 @@ impl Survey {
                 page.to_json()
             }
             Query::Locks => {
-                let mut locks = leases::locks(&self.process, &mut self.reader, &mut asker)?;
+                let mut locks = leases::locks(&self.diagnostics.raft, &mut self.reader, &mut asker)?;
                 let holders = if locks.locks.is_empty() { Holders::new() } else { self.holders()? };
                 let contenders =
                     locks.locks.iter_mut().flat_map(|lock| std::iter::once(&mut lock.holder).chain(&mut lock.waiters));
@@ -119,7 +126,7 @@ impl Survey {
     fn ask_all(&mut self, query: &Query) -> Result<Vec<(NodeId, Answered)>, Refusal> {
         const NO_MEMORY: &str = "the report does not fit into this node's memory for clients now: try again, ask another \
              node, or raise client-bytes";
-        let mut answers = self.peers.ask_all(&self.process, query);
+        let mut answers = self.peers.ask_all(&self.diagnostics, query);
         for answer in answers.iter_mut().filter_map(|(_, answer)| answer.as_mut().ok()) {
             let charge = answer.charge.take().ok_or_else(|| Refusal::not_now(Reason::Overload, NO_MEMORY))?;
             self.charges.push(charge);
@@ -161,7 +168,7 @@ impl Survey {
     /// Has all members test their disks (C-175). The replica ends the check within `DISK_CHECK_MS`.
     #[allow(clippy::disallowed_methods, reason = "this thread may block, and the replica knows no threads to wake")]
     fn stalled(&self) -> Result<Vec<u32>, Refusal> {
-        let raft = &self.process.diagnostics.threads().raft;
+        let raft = &self.diagnostics.raft;
         raft.run(Replica::check_disks).ok_or_else(thread_is_busy)?;
         loop {
             if let Some(stalled) = raft.run(|replica| replica.checked_disks()).ok_or_else(thread_is_busy)? {

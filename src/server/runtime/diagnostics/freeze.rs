@@ -11,7 +11,7 @@ use protocol::UserId;
 use protocol::reply::Reason;
 
 use super::access::Asker;
-use super::thread_is_busy;
+use super::{Diagnostics, thread_is_busy};
 use crate::runtime::shared::process::Process;
 use crate::system;
 
@@ -33,12 +33,13 @@ pub(super) fn check_socket(process: &Process, step: FreezeStep, asker: &Asker) -
 
 /// `user` has given the order from the address `giver`, at this node or at another.
 pub(super) fn carry_out(
-    process: &Process,
+    diagnostics: &Diagnostics,
     step: FreezeStep,
     user: UserId,
     giver: Option<SocketAddr>,
 ) -> Result<NodeFreeze, Refusal> {
-    let Process { freeze, published, .. } = process;
+    let process = &diagnostics.process;
+    let (freeze, published) = (&process.freeze, &process.published);
     if published.cluster().0 == 0 {
         return Err(Refusal::not_now(Reason::Forming, "it belongs to no cluster yet"));
     }
@@ -77,5 +78,5 @@ pub(super) fn carry_out(
         });
         NodeFreeze { disk: replica.hello().incarnation.0, id, leader }
     };
-    process.diagnostics.threads().raft.run(apply).ok_or_else(thread_is_busy)
+    diagnostics.raft.run(apply).ok_or_else(thread_is_busy)
 }

@@ -14,7 +14,7 @@ use protocol::{SessionId, UserId};
 use super::access::Asker;
 use super::thread_is_busy;
 use crate::limits::diagnostics::{LEASE_SEARCH_MS, LEASE_VISITS_PER_STEP, PAGE_BYTES};
-use crate::runtime::shared::process::Process;
+use crate::runtime::plumbing::errands::Errands;
 use crate::system;
 
 const FIRST_KEYS: usize = 4;
@@ -63,32 +63,27 @@ fn step(replica: &Replica, after: u64, selection: KeySelection) -> Vec<LeaseWith
 
 /// A search through all leases, which gives up when it has kept other reports waiting for too long.
 struct Search<'p> {
-    process: &'p Process,
+    raft: &'p Errands<Replica>,
     after: u64,
     selection: KeySelection,
     deadline: Time,
 }
 
 impl Search<'_> {
-    fn new(process: &Process, after: u64, selection: KeySelection) -> Search<'_> {
-        Search { process, after, selection, deadline: system::now() + Span::millis(LEASE_SEARCH_MS) }
+    fn new(raft: &Errands<Replica>, after: u64, selection: KeySelection) -> Search<'_> {
+        Search { raft, after, selection, deadline: system::now() + Span::millis(LEASE_SEARCH_MS) }
     }
 
     /// Returns the next few leases, or `None` after the last.
     fn step(&mut self) -> Result<Option<Vec<LeaseWithKeys>>, Refusal> {
-        let Search { process, after, selection, deadline } = *self;
+        let Search { raft, after, selection, deadline } = *self;
         if system::now() > deadline {
             return Err(Refusal::not_now(
                 Reason::Overload,
                 "the leases and their keys are too many to search in time: try again when the node is less busy",
             ));
         }
-        let found = process
-            .diagnostics
-            .threads()
-            .raft
-            .run(move |replica| step(replica, after, selection))
-            .ok_or_else(thread_is_busy)?;
+        let found = raft.run(move |replica| step(replica, after, selection)).ok_or_else(thread_is_busy)?;
         self.after = found.last().map_or(after, |last| last.lease.id.0);
         Ok(Some(found).filter(|found| !found.is_empty()))
     }
@@ -96,13 +91,13 @@ impl Search<'_> {
 
 /// Returns a page of the leases that the asker may see, without their hosts.
 pub(super) fn page(
-    process: &Process,
+    raft: &Errands<Replica>,
     reader: &mut Reader,
     asker: &mut Asker,
     after: u64,
 ) -> Result<LeasePage, Refusal> {
     asker.check_knows_users()?;
-    let (mut search, mut leases) = (Search::new(process, after, KeySelection::First), Vec::new());
+    let (mut search, mut leases) = (Search::new(raft, after, KeySelection::First), Vec::new());
     let is_usable = |found: &LeaseWithKeys| {
         [asker.user, UserId::ANONYMOUS].contains(&found.user) || asker.users.is_admin(asker.user)
     };
@@ -129,9 +124,9 @@ pub(super) fn page(
 
 /// Returns the locks whose keys the asker may read, without their hosts. All leases are searched, because a lock is listed with its true
 /// holder or not at all.
-pub(super) fn locks(process: &Process, reader: &mut Reader, asker: &mut Asker) -> Result<Locks, Refusal> {
+pub(super) fn locks(raft: &Errands<Replica>, reader: &mut Reader, asker: &mut Asker) -> Result<Locks, Refusal> {
     asker.check_knows_users()?;
-    let (mut queues, mut search) = (Queues::default(), Search::new(process, 0, KeySelection::Contenders));
+    let (mut queues, mut search) = (Queues::default(), Search::new(raft, 0, KeySelection::Contenders));
     while let Some(leases) = search.step()? {
         let pinned = reader.pin();
         for LeaseWithKeys { lease, user, keys, .. } in leases {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::{Arc, PoisonError};
+use std::sync::PoisonError;
 
 use base::time::Span;
 use diagnostics::{Activity, BusyClient, ClientGroup, ClientId, Clients, HotKey, NodeDetails, Query, ToJson};
@@ -12,32 +12,34 @@ use protocol::UserId;
 use protocol::reply::Reason;
 
 use super::timeline::Sampler;
-use super::{Reported, freeze, orders, thread_is_busy, witness};
+use super::{Diagnostics, Reported, freeze, orders, thread_is_busy, witness};
 use crate::limits::diagnostics::{CLIENT_GROUPS_MAX, HOLDERS_MAX, SAMPLING_PERIOD_MS};
 use crate::runtime::io_loop::IoLoop;
-use crate::runtime::shared::process::Process;
 use crate::system;
 
 /// The number of a group's connections whose addresses are listed.
 const ADDRESSES_MAX: usize = 4;
 
 /// Answers a query of this node's own survey thread, or of another member's. That thread has checked the client's permissions.
-pub(super) fn report(process: &Arc<Process>, query: &Query) -> Reported {
+pub(super) fn report(diagnostics: &Diagnostics, query: &Query) -> Reported {
     Ok(match query {
-        Query::NodeDetails { seconds } => details(process, *seconds).to_json(),
-        Query::NodeClients { each } => clients(process, *each)?.to_json(),
-        Query::NodeSlow => orders::slow_requests(process).to_json(),
-        Query::NodeOrder { order, giver } => orders::carry_out(process, order, *giver)?.to_json(),
-        Query::NodeFreeze { step, user, giver } => freeze::carry_out(process, *step, UserId(*user), *giver)?.to_json(),
-        Query::NodeWitness { trial } => witness::of_node(process, trial.as_ref()).to_json(),
-        Query::NodeActivity => activity(process)?.to_json(),
-        Query::NodeHolders => holders(process)?.to_json(),
+        Query::NodeDetails { seconds } => details(diagnostics, *seconds).to_json(),
+        Query::NodeClients { each } => clients(diagnostics, *each)?.to_json(),
+        Query::NodeSlow => orders::slow_requests(&diagnostics.process).to_json(),
+        Query::NodeOrder { order, giver } => orders::carry_out(diagnostics, order, *giver)?.to_json(),
+        Query::NodeFreeze { step, user, giver } => {
+            freeze::carry_out(diagnostics, *step, UserId(*user), *giver)?.to_json()
+        }
+        Query::NodeWitness { trial } => witness::of_node(diagnostics, trial.as_ref()).to_json(),
+        Query::NodeActivity => activity(diagnostics)?.to_json(),
+        Query::NodeHolders => holders(diagnostics)?.to_json(),
         Query::NodeClock => system::wall_clock_ms().to_json(),
         _ => return Err(Refusal::invalid(Reason::Unsupported, "nodes do not ask each other for this report")),
     })
 }
 
-fn details(process: &Process, seconds: u64) -> NodeDetails {
+fn details(diagnostics: &Diagnostics, seconds: u64) -> NodeDetails {
+    let process = &diagnostics.process;
     let (now_ms, history) = (system::wall_clock_ms(), process.published.history(system::now()));
     let since_ms = now_ms.saturating_sub(seconds.saturating_mul(1_000));
     NodeDetails {
@@ -48,7 +50,7 @@ fn details(process: &Process, seconds: u64) -> NodeDetails {
         memory_bytes: process.memory_limit(),
         history_bytes_max: history.is_on.then(|| process.live.loaded().history_bytes_max),
         history_seconds: history.seconds,
-        samples: process.diagnostics.timeline.since(since_ms),
+        samples: diagnostics.timeline.since(since_ms),
         events: process.events.since(since_ms),
         outages: process.events.outages(),
         archive_lags: process.published.archive.lags(system::now()).into_iter().collect(),
@@ -57,13 +59,16 @@ fn details(process: &Process, seconds: u64) -> NodeDetails {
 }
 
 /// Runs an errand on each io thread in turn.
-fn of_io_threads<R: Send + 'static>(process: &Process, errand: fn(&mut IoLoop) -> R) -> Result<Vec<R>, Refusal> {
-    process.diagnostics.threads().io.iter().map(|thread| thread.run(errand).ok_or_else(thread_is_busy)).collect()
+fn of_io_threads<R: Send + 'static>(
+    diagnostics: &Diagnostics,
+    errand: fn(&mut IoLoop) -> R,
+) -> Result<Vec<R>, Refusal> {
+    diagnostics.io.iter().map(|thread| thread.run(errand).ok_or_else(thread_is_busy)).collect()
 }
 
 /// Returns the open connections, oldest first, each with whether it uses TLS.
-fn connections(process: &Process) -> Result<Vec<(ClientInfo, bool)>, Refusal> {
-    let mut connections: Vec<_> = of_io_threads(process, IoLoop::clients)?.into_iter().flatten().collect();
+fn connections(diagnostics: &Diagnostics) -> Result<Vec<(ClientInfo, bool)>, Refusal> {
+    let mut connections: Vec<_> = of_io_threads(diagnostics, IoLoop::clients)?.into_iter().flatten().collect();
     connections.sort_by_key(|(client, _)| client.opened);
     Ok(connections)
 }
@@ -76,8 +81,9 @@ fn host_of(client: &ClientInfo) -> Option<IpAddr> {
     client.address.map(|address| address.ip().to_canonical())
 }
 
-fn clients(process: &Process, each: bool) -> Result<Clients, Refusal> {
-    let (connections, users) = (connections(process)?, process.published.users.known().users);
+fn clients(diagnostics: &Diagnostics, each: bool) -> Result<Clients, Refusal> {
+    let process = &diagnostics.process;
+    let (connections, users) = (connections(diagnostics)?, process.published.users.known().users);
     let (mut groups, now) = (BTreeMap::new(), system::now());
     for (client, tls) in connections {
         let (host, user, protocol) = (host_of(&client), users.name_of(client.user), client.protocol.name());
@@ -104,24 +110,25 @@ fn clients(process: &Process, each: bool) -> Result<Clients, Refusal> {
     Ok(Clients { clients, omitted: groups.map(|group| group.connections).sum(), missing: Vec::new() })
 }
 
-fn holders(process: &Process) -> Result<Vec<(u64, String, String)>, Refusal> {
-    let users = process.published.users.known().users;
+fn holders(diagnostics: &Diagnostics) -> Result<Vec<(u64, String, String)>, Refusal> {
+    let users = diagnostics.process.published.users.known().users;
     let of_client = |(client, _): (ClientInfo, bool)| {
         let (user, host) = (users.name_of(client.user), host_of(&client));
         client.leases.into_iter().map(move |lease| (lease.0, user.to_owned(), host_name(host)))
     };
-    Ok(connections(process)?.into_iter().flat_map(of_client).take(HOLDERS_MAX).collect())
+    Ok(connections(diagnostics)?.into_iter().flat_map(of_client).take(HOLDERS_MAX).collect())
 }
 
 /// Estimates the activity since the last estimate. All who ask within one period get the same estimate.
-fn activity(process: &Process) -> Result<Activity, Refusal> {
-    let (mut last, now) = (process.diagnostics.activity.lock().unwrap_or_else(PoisonError::into_inner), system::now());
+fn activity(diagnostics: &Diagnostics) -> Result<Activity, Refusal> {
+    let process = &diagnostics.process;
+    let (mut last, now) = (diagnostics.activity.lock().unwrap_or_else(PoisonError::into_inner), system::now());
     if let Some((_, activity)) =
         last.as_ref().filter(|(totals, _)| now.since(totals.at) < Span::millis(SAMPLING_PERIOD_MS))
     {
         return Ok(activity.clone());
     }
-    let (threads, users) = (of_io_threads(process, IoLoop::take_samples)?, process.published.users.known().users);
+    let (threads, users) = (of_io_threads(diagnostics, IoLoop::take_samples)?, process.published.users.known().users);
     let (mut keys, mut clients) = (Vec::new(), Vec::new());
     let client = |host, user, protocol: Protocol| BusyClient {
         host: host_name(host),
@@ -154,7 +161,7 @@ fn activity(process: &Process) -> Result<Activity, Refusal> {
     let totals = Sampler::new(process);
     let sample = match last.as_ref().filter(|_| !is_starting) {
         Some((before, _)) => totals.sample_since(before, process),
-        None => process.diagnostics.timeline.newest(),
+        None => diagnostics.timeline.newest(),
     };
     let activity = Activity { is_starting, sample, ..Activity::of(keys, clients) };
     Ok(last.insert((totals, activity)).1.clone())

@@ -11,7 +11,7 @@ use kv::Users;
 use log::info;
 use protocol::reply::Reason;
 
-use super::thread_is_busy;
+use super::{Diagnostics, thread_is_busy};
 use crate::runtime::shared::process::Process;
 use crate::system;
 
@@ -27,10 +27,14 @@ pub(super) fn check(order: &Order, users: &Users) -> Result<(), Refusal> {
 }
 
 /// `giver` is the address of the client that has given the order, or `None` on a Unix socket.
-pub(super) fn carry_out(process: &Process, order: &Order, giver: Option<SocketAddr>) -> Result<NodeOrdered, Refusal> {
-    let (rates, mut closed) = (&process.live.rates, 0);
+pub(super) fn carry_out(
+    diagnostics: &Diagnostics,
+    order: &Order,
+    giver: Option<SocketAddr>,
+) -> Result<NodeOrdered, Refusal> {
+    let (rates, mut closed) = (&diagnostics.process.live.rates, 0);
     match order {
-        Order::Close(selection) => closed = close(process, selection, giver)?,
+        Order::Close(selection) => closed = close(diagnostics, selection, giver)?,
         Order::Limit(limit) if rates.add(limit.clone()) => {}
         Order::Limit(_) => {
             return Err(Refusal::invalid(Reason::Overload, format!("it already has {RATE_LIMITS_MAX} limits")));
@@ -46,14 +50,15 @@ pub(super) fn carry_out(process: &Process, order: &Order, giver: Option<SocketAd
     Ok(NodeOrdered { closed, limits: rates.in_force() })
 }
 
-fn close(process: &Process, selection: &Selection, giver: Option<SocketAddr>) -> Result<u64, Refusal> {
+fn close(diagnostics: &Diagnostics, selection: &Selection, giver: Option<SocketAddr>) -> Result<u64, Refusal> {
+    let process = &diagnostics.process;
     let (node, users, selection) = (process.config.id.0, process.published.users.known().users, selection.clone());
     let is_selected = Arc::new(move |client: &ClientInfo| {
         let id = ClientId { node, number: client.number };
         client.address != giver && selection.matches(id, users.name_of(client.user), client.address)
     });
     // A thread that is too busy must not spare the connections of the threads after it.
-    let threads = process.diagnostics.threads().io.iter();
+    let threads = diagnostics.io.iter();
     let closed = threads.map(|thread| {
         let is_selected = is_selected.clone();
         thread.run(move |io_loop| io_loop.close_clients(&*is_selected))

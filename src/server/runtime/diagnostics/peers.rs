@@ -20,7 +20,7 @@ use protocol::reply::{Effect, NodeStatus, Reason, Reply, ReplyBody, ReplyHeader,
 use protocol::request::{Request, RequestHeader};
 use protocol::{Group, Index, NodeId, RequestId, frame};
 
-use super::node;
+use super::{Diagnostics, node};
 use crate::limits::PEER_READ_BUFFER_BYTES;
 use crate::limits::diagnostics::{
     NODE_REPORT_BYTES_MAX, PEER_IDLE_MS, PEER_TIMEOUT_MS, PEER_WAIT_MS, REPORT_EXPANSION, THREAD_STACK_BYTES,
@@ -75,15 +75,18 @@ pub(super) fn thread(name: String, run: impl FnOnce() + Send + 'static) -> io::R
 
 impl PeerThreads {
     /// Asks all members at once, including this node. The answers are sorted by node id.
-    pub(super) fn ask_all(&mut self, process: &Arc<Process>, query: &Query) -> Vec<(NodeId, Answered)> {
+    pub(super) fn ask_all(&mut self, diagnostics: &Arc<Diagnostics>, query: &Query) -> Vec<(NodeId, Answered)> {
+        let process = &diagnostics.process;
         let others = process.published.members().into_iter().filter(|member| member.id != process.config.id);
         let others: Vec<_> = others.map(|member| (member.id, process.published.peer_addresses(&member))).collect();
         self.0.retain(|member, _| others.contains(member));
         let asked: Vec<_> = others
             .iter()
-            .map(|member| self.0.entry(member.clone()).or_insert_with(|| PeerThread::spawn(process, member)).ask(query))
+            .map(|member| {
+                self.0.entry(member.clone()).or_insert_with(|| PeerThread::spawn(diagnostics, member)).ask(query)
+            })
             .collect();
-        let mut answers = vec![(process.config.id, own_answer(process, query))];
+        let mut answers = vec![(process.config.id, own_answer(diagnostics, query))];
         let deadline = Instant::now() + Duration::from_millis(PEER_WAIT_MS);
         for (member, answer) in others.iter().zip(asked) {
             let received = answer.as_ref().and_then(|answer| answer.recv_deadline(deadline).ok());
@@ -102,16 +105,16 @@ impl PeerThreads {
 
 impl PeerThread {
     /// Starts a thread, which ends when the result is dropped. If it cannot be started, the member counts as silent.
-    fn spawn(process: &Arc<Process>, member: &(NodeId, Vec<String>)) -> PeerThread {
-        let ((queries, asked), process, member) =
-            (bounded::<(Query, Sender<Answered>)>(1), process.clone(), member.clone());
+    fn spawn(diagnostics: &Arc<Diagnostics>, member: &(NodeId, Vec<String>)) -> PeerThread {
+        let (queries, asked) = bounded::<(Query, Sender<Answered>)>(1);
+        let (diagnostics, member) = (diagnostics.clone(), member.clone());
         let _ = thread(format!("ask-{}", member.0), move || {
             let mut connection = None;
             loop {
                 // The other side closes an idle connection a little later.
                 let idle = if connection.is_some() { Duration::from_millis(PEER_IDLE_MS / 2) } else { Duration::MAX };
                 match asked.recv_timeout(idle) {
-                    Ok((query, answer)) => drop(answer.try_send(ask(&process, &member, &mut connection, &query))),
+                    Ok((query, answer)) => drop(answer.try_send(ask(&diagnostics, &member, &mut connection, &query))),
                     Err(RecvTimeoutError::Timeout) => connection = None,
                     Err(RecvTimeoutError::Disconnected) => return,
                 }
@@ -128,10 +131,10 @@ impl PeerThread {
     }
 }
 
-fn own_answer(process: &Arc<Process>, query: &Query) -> Answered {
-    let json = node::report(process, query).map_err(|refusal| NoAnswer::Refused(refusal.text().to_owned()))?;
-    let (json, charge) = charged_copy(process, &json);
-    let status = process.status(system::now());
+fn own_answer(diagnostics: &Diagnostics, query: &Query) -> Answered {
+    let json = node::report(diagnostics, query).map_err(|refusal| NoAnswer::Refused(refusal.text().to_owned()))?;
+    let (json, charge) = charged_copy(&diagnostics.process, &json);
+    let status = diagnostics.reporter.status(system::now());
     Ok(Answer { status, json, took: Duration::ZERO, middle_ms: system::wall_clock_ms(), charge })
 }
 
@@ -141,7 +144,12 @@ fn charged_copy(process: &Process, json: &str) -> (String, Option<Charge>) {
     (if charge.is_some() { json.to_owned() } else { String::new() }, charge)
 }
 
-fn ask(process: &Process, member: &(NodeId, Vec<String>), kept: &mut Option<Blocking>, query: &Query) -> Answered {
+fn ask(
+    diagnostics: &Diagnostics,
+    member: &(NodeId, Vec<String>),
+    kept: &mut Option<Blocking>,
+    query: &Query,
+) -> Answered {
     let mut reused = kept.take().map(|mut connection| {
         connection.send(encoded(Request::Status))?;
         receive_status(&mut connection).map(|status| (connection, status))
@@ -150,7 +158,7 @@ fn ask(process: &Process, member: &(NodeId, Vec<String>), kept: &mut Option<Bloc
     reused.take_if(|reused| reused.as_ref().is_err_and(|error| error.kind() != ErrorKind::TimedOut));
     let (mut connection, status) = match reused {
         Some(reused) => reused?,
-        None => connect(process, member)?,
+        None => connect(diagnostics, member)?,
     };
     let (sent, sent_ms) = (Instant::now(), system::wall_clock_ms());
     connection.send(encoded(Request::Diagnostics { query: &query.to_string() }))?;
@@ -159,7 +167,7 @@ fn ask(process: &Process, member: &(NodeId, Vec<String>), kept: &mut Option<Bloc
         connection.receive(NODE_REPORT_BYTES_MAX, |frame| match Reply::decode(frame).map_err(io::Error::other)? {
             Reply { header, body: ReplyBody::Message(json), .. } if header.status == Status::Ok => {
                 has_grown = json.len() > PEER_READ_BUFFER_BYTES;
-                Ok(Ok(charged_copy(process, json)))
+                Ok(Ok(charged_copy(&diagnostics.process, json)))
             }
             Reply { body: ReplyBody::Message(why), .. } => Ok(Err(NoAnswer::Refused(why.to_owned()))),
             _ => Err(io::Error::other("it sent an unexpected reply")),
@@ -172,9 +180,13 @@ fn ask(process: &Process, member: &(NodeId, Vec<String>), kept: &mut Option<Bloc
 }
 
 /// Connects to a member, and reads its status.
-fn connect(process: &Process, (node, addresses): &(NodeId, Vec<String>)) -> Result<(Blocking, NodeStatus), NoAnswer> {
+fn connect(
+    diagnostics: &Diagnostics,
+    (node, addresses): &(NodeId, Vec<String>),
+) -> Result<(Blocking, NodeStatus), NoAnswer> {
+    let process = &diagnostics.process;
     let refused = |why: &str| Err(NoAnswer::Refused(why.to_owned()));
-    let Some(own) = process.diagnostics.threads().raft.run(|replica| replica.hello()) else {
+    let Some(own) = diagnostics.raft.run(|replica| replica.hello()) else {
         return Err(NoAnswer::Silent("this node is too busy to ask it".to_owned()));
     };
     let dial = |listed: &str, address| match &process.certificates {
@@ -230,12 +242,12 @@ pub(in crate::runtime) fn is_query(socket: &PeerConnection) -> bool {
 }
 
 /// Starts a thread that answers the queries of `node`. Beyond two connections per member, the connection is closed instead.
-pub(in crate::runtime) fn answer(process: &Arc<Process>, node: NodeId, socket: PeerConnection) {
-    let (open, shared) = (&process.diagnostics.answering.0, process.clone());
+pub(in crate::runtime) fn answer(diagnostics: &Arc<Diagnostics>, node: NodeId, socket: PeerConnection) {
+    let (open, shared) = (&diagnostics.answering.0, diagnostics.clone());
     let serve = move || {
         let Err(error) = answer_all(&shared, node, socket);
         debug!("node {node} stopped asking for reports: {error}");
-        shared.diagnostics.answering.0.fetch_sub(1, Ordering::Relaxed);
+        shared.answering.0.fetch_sub(1, Ordering::Relaxed);
     };
     if open.fetch_add(1, Ordering::Relaxed) >= 2 * MEMBERS_MAX || thread(format!("answer-{node}"), serve).is_err() {
         open.fetch_sub(1, Ordering::Relaxed);
@@ -243,14 +255,14 @@ pub(in crate::runtime) fn answer(process: &Arc<Process>, node: NodeId, socket: P
 }
 
 /// Builds this node's report for another member. The charge pays for the report and its frame until they are sent.
-fn charged_report(process: &Arc<Process>, query: &Query) -> Result<(String, Charge), Refusal> {
+fn charged_report(diagnostics: &Diagnostics, query: &Query) -> Result<(String, Charge), Refusal> {
     const NO_MEMORY: &str = "its report does not fit into its memory for clients now: try again, or raise client-bytes";
-    let json = node::report(process, query)?;
-    let charge = process.published.clients.try_charge(json.capacity() + json.len());
+    let json = node::report(diagnostics, query)?;
+    let charge = diagnostics.process.published.clients.try_charge(json.capacity() + json.len());
     Ok((json, charge.ok_or_else(|| Refusal::not_now(Reason::Overload, NO_MEMORY))?))
 }
 
-fn answer_all(process: &Arc<Process>, node: NodeId, socket: PeerConnection) -> io::Result<std::convert::Infallible> {
+fn answer_all(diagnostics: &Diagnostics, node: NodeId, socket: PeerConnection) -> io::Result<std::convert::Infallible> {
     let mut connection = Blocking::new(socket, Duration::from_millis(PEER_IDLE_MS))?;
     loop {
         let query = connection.receive(REQUEST_BYTES_MAX, |frame| {
@@ -260,13 +272,14 @@ fn answer_all(process: &Arc<Process>, node: NodeId, socket: PeerConnection) -> i
                 other => Err(io::Error::other(format!("it sent {}", other.kind()))),
             }
         })?;
-        if process.published.client_address(node).is_none() {
+        if diagnostics.process.published.client_address(node).is_none() {
             return Err(io::Error::other("it is not a member"));
         }
-        let report = query
-            .map(|query| charged_report(process, &query.map_err(|why| Refusal::invalid(Reason::Unsupported, why))?));
+        let report = query.map(|query| {
+            charged_report(diagnostics, &query.map_err(|why| Refusal::invalid(Reason::Unsupported, why))?)
+        });
         let (status, reason, body) = match &report {
-            None => (Status::Ok, Reason::None, ReplyBody::Status(Box::new(process.status(system::now())))),
+            None => (Status::Ok, Reason::None, ReplyBody::Status(Box::new(diagnostics.reporter.status(system::now())))),
             Some(Ok((json, _))) => (Status::Ok, Reason::None, ReplyBody::Message(json)),
             Some(Err(refusal)) => (Status::NotExecuted, refusal.reason(), ReplyBody::Message(refusal.text())),
         };

@@ -72,10 +72,10 @@ impl Sampler {
     }
 
     /// Returns the time until the next sample is due.
-    pub(super) fn sample_if_due(&mut self, process: &Process) -> Duration {
+    pub(super) fn sample_if_due(&mut self, process: &Process, timeline: &Timeline) -> Duration {
         if system::now() >= self.next {
             let before = std::mem::replace(self, Sampler::new(process));
-            process.diagnostics.timeline.add(self.sample_since(&before, process));
+            timeline.add(self.sample_since(&before, process));
         }
         self.next.since(system::now()).into()
     }

@@ -1,7 +1,5 @@
 //! Carries out the steps of `witness set`, `witness remove` and `witness claim`, for an administrator.
 
-use std::sync::Arc;
-
 use diagnostics::{NodeWitness, WitnessPlace, WitnessRefusal, WitnessReport, WitnessStep};
 use engine::audit::AuditResult;
 use engine::replica::{NotChanged, Replica};
@@ -11,9 +9,8 @@ use protocol::pair::Witness;
 use protocol::reply::Reason;
 
 use super::access::Asker;
-use super::thread_is_busy;
-use crate::runtime::shared::process::Process;
-use crate::runtime::witness::{PairFacts, Taken, place_of};
+use super::{Diagnostics, thread_is_busy};
+use crate::runtime::witness::{Acquired, PairFacts, place_of};
 use crate::system;
 
 /// The voters' answers to [`Query::NodeWitness`](diagnostics::Query::NodeWitness) with this trial.
@@ -22,11 +19,12 @@ pub(super) type Gather<'a> =
 
 /// A follower accepts no step that changes the cluster, so its admin socket gives no rights beyond its own node.
 pub(super) fn carry_out(
-    process: &Process,
+    diagnostics: &Diagnostics,
     step: &WitnessStep,
     asker: &Asker,
     gather: Gather<'_>,
 ) -> Result<WitnessReport, Refusal> {
+    let process = &diagnostics.process;
     let mut report = WitnessReport::default();
     let audit = |action: String, result| asker.audit(process, action, result);
     let naming = |verb, place: &WitnessPlace| format!("witness {verb} {} at {}", place.location(), place.endpoint);
@@ -36,38 +34,38 @@ pub(super) fn carry_out(
             let witness = located.map_err(|error| Refusal::invalid(Reason::None, error.to_string()))?;
             let id = system::random().unwrap_or_else(|_| system::wall_clock_ms());
             report.located = Some(WitnessPlace { id, ..place_of(&witness) });
-            change(process, move |replica| replica.may_set_witness(Some(witness)))?
+            change(diagnostics, move |replica| replica.may_set_witness(Some(witness)))?
         }
         WitnessStep::Try(_) | WitnessStep::Set(_) if process.published.leader() != Some(process.config.id) => {
             Some(WitnessRefusal::NotLeader)
         }
-        WitnessStep::Try(place) | WitnessStep::Set(place) => match process.witness.turn.take(place.id) {
-            Taken::ByAnother => Some(WitnessRefusal::Busy),
-            taken => {
+        WitnessStep::Try(place) | WitnessStep::Set(place) => match diagnostics.witness.trial_lock.acquire(place.id) {
+            Acquired::No => Some(WitnessRefusal::Busy),
+            acquired => {
                 // A trial sends the ids of the nodes' keys to the endpoint, even if it changes nothing.
-                if taken == Taken::Anew {
+                if acquired == Acquired::Anew {
                     audit(naming("test", place), AuditResult::Permitted);
                 }
-                ask_voters(process, &mut report, Some(place), gather)?;
+                ask_voters(diagnostics, &mut report, Some(place), gather)?;
                 if report.have_all_passed() || report.failure().is_some() {
-                    process.witness.turn.end();
+                    diagnostics.witness.trial_lock.release();
                 }
                 let witness = witness_at(place);
                 match step {
                     WitnessStep::Try(_) => None,
                     _ if !report.have_all_passed() => Some(WitnessRefusal::NotTried),
-                    _ => change(process, move |replica| replica.set_witness(system::now(), Some(witness)))?,
+                    _ => change(diagnostics, move |replica| replica.set_witness(system::now(), Some(witness)))?,
                 }
             }
         },
         WitnessStep::Remove if process.published.pair().0.pairing.witness.is_none() => {
-            change(process, |replica| replica.may_set_witness(None))?.or(Some(WitnessRefusal::NoWitness))
+            change(diagnostics, |replica| replica.may_set_witness(None))?.or(Some(WitnessRefusal::NoWitness))
         }
-        WitnessStep::Remove => change(process, |replica| replica.set_witness(system::now(), None))?,
-        WitnessStep::Claim => claim(process)?,
+        WitnessStep::Remove => change(diagnostics, |replica| replica.set_witness(system::now(), None))?,
+        WitnessStep::Claim => claim(diagnostics)?,
         // Without a leader, the other voter is likely to be silent, and waiting for it would slow the polling.
         WitnessStep::Look if process.published.leader().is_none() => None,
-        WitnessStep::Look => ask_voters(process, &mut report, None, gather).map(|()| None)?,
+        WitnessStep::Look => ask_voters(diagnostics, &mut report, None, gather).map(|()| None)?,
     };
     // A change has only begun here. Each node logs the configuration that completes it.
     match (step, report.refusal) {
@@ -76,17 +74,17 @@ pub(super) fn carry_out(
         (WitnessStep::Claim, None) => audit("witness claim".to_owned(), AuditResult::Done),
         _ => {}
     }
-    describe(process, &mut report)?;
+    describe(diagnostics, &mut report)?;
     Ok(report)
 }
 
 fn ask_voters(
-    process: &Process,
+    diagnostics: &Diagnostics,
     report: &mut WitnessReport,
     trial: Option<&WitnessPlace>,
     gather: Gather<'_>,
 ) -> Result<(), Refusal> {
-    describe(process, report)?;
+    describe(diagnostics, report)?;
     let (nodes, missing) = gather(trial.cloned())?;
     report.nodes = nodes.into_iter().filter(|(node, _)| report.voters.contains(node)).collect();
     report.missing = missing.into_iter().filter(|missing| report.voters.contains(&missing.node)).collect();
@@ -94,29 +92,30 @@ fn ask_voters(
 }
 
 /// This node's answer to [`Query::NodeWitness`](diagnostics::Query::NodeWitness).
-pub(super) fn of_node(process: &Arc<Process>, trial: Option<&WitnessPlace>) -> NodeWitness {
+pub(super) fn of_node(diagnostics: &Diagnostics, trial: Option<&WitnessPlace>) -> NodeWitness {
+    let process = &diagnostics.process;
     let (configuration, _) = process.published.pair();
-    let facts = PairFacts::of(process, system::now());
+    let facts = PairFacts::of(&diagnostics.witness, system::now());
     let trial = trial.filter(|_| configuration.is_voter(process.config.id));
     NodeWitness {
         reaches_witness: facts.as_ref().is_some_and(PairFacts::reaches_witness),
         can_take_over: facts.as_ref().is_some_and(PairFacts::can_take_over),
-        trial: trial.map(|place| process.witness.trials.progress(process, witness_at(place))),
+        trial: trial.map(|place| diagnostics.witness.trial_progress(witness_at(place))),
     }
 }
 
 fn on_replica<R: Send + 'static>(
-    process: &Process,
+    diagnostics: &Diagnostics,
     errand: impl FnOnce(&mut Replica) -> R + Send + 'static,
 ) -> Result<R, Refusal> {
-    process.diagnostics.threads().raft.run(errand).ok_or_else(thread_is_busy)
+    diagnostics.raft.run(errand).ok_or_else(thread_is_busy)
 }
 
 fn change(
-    process: &Process,
+    diagnostics: &Diagnostics,
     call: impl FnOnce(&mut Replica) -> Result<(), NotChanged> + Send + 'static,
 ) -> Result<Option<WitnessRefusal>, Refusal> {
-    Ok(on_replica(process, call)?.err().map(|refused| match refused {
+    Ok(on_replica(diagnostics, call)?.err().map(|refused| match refused {
         NotChanged::NotLeader(_) | NotChanged::Forming => WitnessRefusal::NotLeader,
         NotChanged::LevelHeld => WitnessRefusal::LevelHeld,
         NotChanged::TooLarge => WitnessRefusal::TooLarge,
@@ -124,10 +123,13 @@ fn change(
     }))
 }
 
-fn claim(process: &Process) -> Result<Option<WitnessRefusal>, Refusal> {
+fn claim(diagnostics: &Diagnostics) -> Result<Option<WitnessRefusal>, Refusal> {
+    let process = &diagnostics.process;
     let (configuration, _) = process.published.pair();
     let is_in_epoch = configuration.pairing.is_armed || configuration.voters.len() == 1;
-    let Some(facts) = PairFacts::of(process, system::now()) else { return Ok(Some(WitnessRefusal::NoWitness)) };
+    let Some(facts) = PairFacts::of(&diagnostics.witness, system::now()) else {
+        return Ok(Some(WitnessRefusal::NoWitness));
+    };
     Ok(if process.published.leader().is_some() {
         Some(WitnessRefusal::HasLeader)
     } else if !is_in_epoch || !configuration.is_voter(process.config.id) {
@@ -138,7 +140,7 @@ fn claim(process: &Process) -> Result<Option<WitnessRefusal>, Refusal> {
         Some(WitnessRefusal::Unchecked)
     } else if facts.is_outdated_copy() {
         Some(WitnessRefusal::OutdatedCopy)
-    } else if on_replica(process, |replica| replica.vouch_for_directory(system::now()))? {
+    } else if on_replica(diagnostics, |replica| replica.vouch_for_directory(system::now()))? {
         warn!("an administrator has declared that this node's data directory is no older copy");
         None
     } else {
@@ -146,9 +148,10 @@ fn claim(process: &Process) -> Result<Option<WitnessRefusal>, Refusal> {
     })
 }
 
-fn describe(process: &Process, report: &mut WitnessReport) -> Result<(), Refusal> {
+fn describe(diagnostics: &Diagnostics, report: &mut WitnessReport) -> Result<(), Refusal> {
+    let process = &diagnostics.process;
     // One errand reads these, because the batch that appends a configuration also ends an intent or begins a term.
-    let (configuration, leader, is_settled) = on_replica(process, |replica| {
+    let (configuration, leader, is_settled) = on_replica(diagnostics, |replica| {
         let is_committed = replica.raft().is_some_and(|raft| raft.is_configuration_committed());
         let configuration = replica.raft().map(|raft| raft.configuration().clone()).unwrap_or_default();
         (configuration, replica.raft().and_then(|raft| raft.leader()), is_committed && !replica.is_setting_witness())

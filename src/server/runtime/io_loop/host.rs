@@ -31,13 +31,13 @@ use crate::net::refusals::Cause;
 use crate::net::sockets::Sockets;
 use crate::net::stream::{Origin, Stream};
 use crate::net::tls::Session;
-use crate::runtime::admin;
 use crate::runtime::bulk_worker::{Download, PartRequest};
 use crate::runtime::connections::socket_buffers;
-use crate::runtime::diagnostics::Reported;
-use crate::runtime::passwords::{Attempt, caller_of};
-use crate::runtime::plumbing::threads::Place;
+use crate::runtime::passwords::{Attempt, Passwords, caller_of};
+use crate::runtime::plumbing::threads::ThreadHandle;
+use crate::runtime::reporter::Reporter;
 use crate::runtime::shared::process::Process;
+use crate::runtime::shared::queries::Reported;
 use crate::{limits, logging, system};
 
 /// The result of work that another thread has done for a connection.
@@ -52,6 +52,8 @@ pub(super) struct IoHost {
     /// The number of the io thread.
     pub(super) number: u16,
     pub(super) process: Arc<Process>,
+    reporter: Arc<Reporter>,
+    passwords: Arc<Passwords>,
     pub(super) sockets: Sockets<Stream>,
     pub(super) discarding: Discarding,
     pub(super) recorder: Recorder,
@@ -65,14 +67,27 @@ pub(super) struct IoHost {
 impl IoHost {
     pub(super) fn new(
         number: u16,
-        place: &Place<Poll>,
+        handle: &ThreadHandle<Poll>,
         listeners: Listeners,
         backups: Sender<Vec<Download>>,
-        process: Arc<Process>,
+        reporter: Arc<Reporter>,
+        passwords: Arc<Passwords>,
     ) -> io::Result<IoHost> {
-        let (sockets, recorder) = (Sockets::new(place.wait.registry().try_clone()?, listeners)?, process.recorder());
-        let (finished, parking) = (crossbeam_channel::unbounded(), place.parking.clone());
-        Ok(IoHost { number, process, sockets, discarding: Discarding::default(), recorder, backups, finished, parking })
+        let process = reporter.process.clone();
+        let (sockets, recorder) = (Sockets::new(handle.wait.registry().try_clone()?, listeners)?, process.recorder());
+        let (finished, parking) = (crossbeam_channel::unbounded(), handle.parking.clone());
+        Ok(IoHost {
+            number,
+            process,
+            reporter,
+            passwords,
+            sockets,
+            discarding: Discarding::default(),
+            recorder,
+            backups,
+            finished,
+            parking,
+        })
     }
 
     /// Adds a new client's socket to the poll, and hands it to the connection loop.
@@ -107,7 +122,7 @@ impl IoHost {
     }
 
     /// Returns a function by which another thread hands its result to this one.
-    fn reporter<T, F: FnOnce(T) -> Finished + Send>(&self, wrap: F) -> impl FnOnce(T) + Send + use<T, F> {
+    fn callback<T, F: FnOnce(T) -> Finished + Send>(&self, wrap: F) -> impl FnOnce(T) + Send + use<T, F> {
         let (sender, parking) = (self.finished.0.clone(), self.parking.clone());
         move |result| {
             if sender.send(wrap(result)).is_ok() {
@@ -174,19 +189,19 @@ impl Host for IoHost {
 
     fn verify(&mut self, Login { pending, name, password }: Login) -> Option<Verification> {
         let address = caller_of(&self.sockets[pending.connection]).address;
-        let report = self.reporter(move |result| Finished::Login(pending, result));
-        self.process.passwords.verify(system::now(), Attempt { name, password, address }, report)
+        let report = self.callback(move |result| Finished::Login(pending, result));
+        self.passwords.verify(system::now(), Attempt { name, password, address }, report)
     }
 
     fn hash_password(&mut self, new: NewPassword) {
         let (id, tag) = (new.connection, new.call.tag);
         let address = caller_of(&self.sockets[id]).address;
-        self.process.passwords.hash_new(address, new, self.reporter(move |hash| Finished::Hash(id, tag, hash)));
+        self.passwords.hash_new(address, new, self.callback(move |hash| Finished::Hash(id, tag, hash)));
     }
 
     fn read_backup(&mut self, read: BackupRead) {
         let wanted = read.wanted.clone();
-        let report = Box::new(self.reporter(move |part| Finished::BackupRead(read, part)));
+        let report = Box::new(self.callback(move |part| Finished::BackupRead(read, part)));
         self.backups.batch().push(Download::Part(PartRequest { wanted, report }));
     }
 
@@ -195,19 +210,15 @@ impl Host for IoHost {
             return Err(Refusal::invalid(Reason::KeyTooLarge, "the query is longer than any key"));
         }
         let query = query.parse().map_err(|why: String| Refusal::invalid(Reason::Unsupported, why))?;
-        self.process.diagnostics.ask(
-            query,
-            caller.clone(),
-            self.reporter(move |report| Finished::Report(id, tag, report)),
-        )
+        self.process.queries.ask(query, caller.clone(), self.callback(move |report| Finished::Report(id, tag, report)))
     }
 
     fn status(&self) -> NodeStatus {
-        self.process.status(system::now())
+        self.reporter.status(system::now())
     }
 
     fn vitals(&self) -> Vitals {
-        self.process.vitals(system::now())
+        self.reporter.vitals(system::now())
     }
 
     fn state_bytes_max(&self) -> u64 {
@@ -219,7 +230,7 @@ impl Host for IoHost {
     }
 
     fn metrics(&self) -> String {
-        admin::metrics_text(&self.process, system::now()) + &admin::etcd_metrics_text(&self.process)
+        self.reporter.metrics(system::now()) + &self.reporter.etcd_metrics()
     }
 
     fn log_level(&mut self, request: LogLevel<'_>) -> Result<String, String> {

@@ -1,9 +1,11 @@
 //! Opens the data directory at startup: first the reserved space, then the node's files ([`engine::node::startup`]). Also restarts the process.
 
+use std::io;
 use std::path::Path;
 
 use base::disk::{Disk, Failed};
-use base::{exit, limits};
+use base::exit::{self, StartError};
+use base::limits;
 use datadir::data_directory::{DataDirectory, FormerIdentity, is_log_or_meta};
 use datadir::enrol::{self, Place};
 use datadir::recover::Epochs;
@@ -16,10 +18,14 @@ use protocol::member_list::BackupMark;
 use storage::space::{self, Space};
 use storage::wal;
 
-use crate::runtime::StartError;
 use crate::runtime::shared::process::Process;
 use crate::runtime::shared::settings::Config;
+use crate::runtime::witness::close_epochs;
 use crate::system;
+
+pub(in crate::runtime) fn cannot_start(error: io::Error) -> StartError {
+    StartError { exit_code: exit::IO, text: format!("cannot start: {error}") }
+}
 
 /// Runs `second` on a thread of its own, or after `first` if no thread can be started.
 fn in_parallel(first: &mut dyn FnMut(), second: &mut (dyn FnMut() + Send)) {
@@ -54,7 +60,7 @@ fn find_place(config: &mut Config) -> Result<Option<Place>, StartError> {
     if *dir != member.data_dir && !dir.exists() {
         layout::create(&member.data_dir, |dir| enrol::store_intent(&disk, dir, &flags))?;
     }
-    let close = |epochs: &Epochs| crate::runtime::close_epochs(epochs, &config.witness_access);
+    let close = |epochs: &Epochs| close_epochs(epochs, &config.witness_access);
     let place = enrol::prepare(&disk, dir, &flags, &mut system::random, &close)?;
     (config.id, config.members, config.join) = (place.id, place.members.clone(), place.dials.clone());
     Ok(Some(place))
@@ -68,7 +74,7 @@ pub(in crate::runtime) fn open(config: &mut Config) -> Result<Opened, StartError
     let dir = &config.data;
     let disk = Disk::anchored(dir, is_log_or_meta)?;
     DataDirectory::new(&disk, dir).check_usable()?;
-    let mut options = wal::Options::new(config.id, system::random().map_err(crate::runtime::cannot_start)?);
+    let mut options = wal::Options::new(config.id, system::random().map_err(cannot_start)?);
     options.may_renumber = place.is_some();
     options.segment_bytes = match disk.free_space(dir) {
         Ok(volume) if config.segment_bytes == limits::SEGMENT_BYTES.default && volume.total > 0 => {

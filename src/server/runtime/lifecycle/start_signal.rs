@@ -11,7 +11,7 @@ use health::{Finding, Kind};
 use log::info;
 
 use crate::net::port::Port;
-use crate::runtime::shared::process::Process;
+use crate::runtime::reporter::Reporter;
 use crate::supervisor::Supervisor;
 use crate::system;
 
@@ -45,43 +45,43 @@ impl FailedCalls {
 pub(in crate::runtime) fn send(
     outset: Option<Outset>,
     supervisor: &Arc<Supervisor>,
-    process: &Arc<Process>,
+    reporter: &Arc<Reporter>,
 ) -> io::Result<()> {
     let Some(outset) = outset else {
         supervisor.ready();
         return Ok(());
     };
     let supervisor = supervisor.clone();
-    let process = process.clone();
+    let reporter = reporter.clone();
     let report = move || {
         if supervisor.is_present() {
-            wait(outset, &supervisor, &process);
+            wait(outset, &supervisor, &reporter);
         }
-        log_when_ready(&process);
+        log_when_ready(&reporter);
     };
     std::thread::Builder::new().name("starting".to_owned()).spawn(report).map(drop)
 }
 
 /// Logs etcd's words, which test containers wait for. Unlike `READY=1`, they never precede the cluster.
-fn log_when_ready(process: &Process) {
-    while !process.gauges.is_stopping() {
-        if process.ready(system::now()).is_ok() {
+fn log_when_ready(reporter: &Reporter) {
+    while !reporter.process.gauges.is_stopping() {
+        if reporter.ready(system::now()).is_ok() {
             return info!("ready to serve client requests");
         }
         std::thread::sleep(CHECK_INTERVAL);
     }
 }
 
-fn wait(outset: Outset, supervisor: &Supervisor, process: &Process) {
+fn wait(outset: Outset, supervisor: &Supervisor, reporter: &Reporter) {
     let listening_since = system::now();
     let mut reported = StartSignal::Wait;
     let mut report_due = listening_since + REPORT_INTERVAL;
     let mut failed_calls = FailedCalls::default();
-    while !process.gauges.is_stopping() {
+    while !reporter.process.gauges.is_stopping() {
         let now = system::now();
-        let failures = process.gauges.refusals.counts(Port::Peers).map(|(_, count)| count).sum();
+        let failures = reporter.process.gauges.refusals.counts(Port::Peers).map(|(_, count)| count).sum();
         let has_failed_call = failed_calls.observe(now, failures);
-        let unready = why_unready(outset, process, now, has_failed_call);
+        let unready = why_unready(outset, reporter, now, has_failed_call);
         let signal = outset.signal(unready.as_ref().map(|finding| finding.kind), now.since(listening_since));
         let Some(finding) = unready.filter(|_| signal != StartSignal::Ready) else {
             supervisor.ready();
@@ -101,12 +101,12 @@ fn wait(outset: Outset, supervisor: &Supervisor, process: &Process) {
 
 /// Returns why the node is not ready. That is [`Kind::NotFormed`] for a node without a place only if it waits for its
 /// deployer. A call that has just failed at the peer port may have been a leader's.
-fn why_unready(outset: Outset, process: &Process, now: Time, has_failed_call: bool) -> Option<Finding> {
-    let finding = process.ready(now).err()?;
+fn why_unready(outset: Outset, reporter: &Reporter, now: Time, has_failed_call: bool) -> Option<Finding> {
+    let finding = reporter.ready(now).err()?;
     let is_uncalled = outset == Outset::AwaitsOthers && finding.kind == Kind::NotFormed;
     Some(match is_uncalled {
         true if has_failed_call => Finding::new(Kind::Refused, FAILED_CALL),
-        true if !process.published.awaits_deployer() => Finding::new(Kind::Refused, finding.text),
+        true if !reporter.process.published.awaits_deployer() => Finding::new(Kind::Refused, finding.text),
         _ => finding,
     })
 }

@@ -1,41 +1,16 @@
-//! A flag that asks a thread to stop, and the report of a stop that leaves no safety copy.
+//! The last lines of a node that stops: the reason for a fatal stop, and a missing safety copy.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use engine::replica::{LastCopy, Stop};
+use log::{error, info, warn};
 
-use base::mailbox::Parking;
-use engine::replica::LastCopy;
-use log::{info, warn};
+use crate::{limits, logging};
 
-use crate::limits;
-
-/// The stop flag of one thread. It cannot be reset.
-#[derive(Clone)]
-pub struct StopSwitch {
-    asked: Arc<AtomicBool>,
-    parking: Arc<Parking>,
-}
-
-impl StopSwitch {
-    /// Creates the flag for the thread that sleeps in `parking`.
-    pub fn new(parking: Arc<Parking>) -> StopSwitch {
-        StopSwitch { asked: Arc::new(AtomicBool::new(false)), parking }
-    }
-
-    /// Asks the thread to stop, and wakes it. The fence in `notify` ensures that a thread about to sleep sees the flag.
-    pub fn ask(&self) {
-        self.asked.store(true, Ordering::Release);
-        self.parking.notify();
-    }
-
-    pub fn wake(&self) {
-        self.parking.notify();
-    }
-
-    /// Whether the thread was asked to stop. The thread must also check this before it sleeps.
-    pub fn is_asked(&self) -> bool {
-        self.asked.load(Ordering::Acquire)
-    }
+/// Logs the reason and exits the process.
+pub(in crate::runtime) fn end(stop: &Stop) -> ! {
+    // Operators find every fatal stop under this logger, whichever thread has caused it.
+    error!(target: "raftkv::server::raft_loop", "stopping: {}", stop.text);
+    logging::write_stderr(format_args!("{}", stop.text));
+    logging::exit_process(stop.exit_code)
 }
 
 /// Logs why a sole member stops without a current safety copy, if it does (C-201).

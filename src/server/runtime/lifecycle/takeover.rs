@@ -1,15 +1,10 @@
-//! The server's part in taking over from etcd: it converts at startup, retires etcd's files when the cluster forms, and
-//! reports their copy until that is deleted.
+//! The server's part in taking over from etcd: it converts at startup, and retires etcd's files when the cluster forms.
 
-use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, Ordering};
-
+use base::exit::StartError;
 use datadir::restore::etcd::NodeLimits;
 use datadir::takeover::{self, Takeover};
-use health::{Finding, Kind};
 use log::info;
 
-use crate::runtime::StartError;
 use crate::runtime::shared::settings::Config;
 use crate::{logging, system};
 
@@ -31,26 +26,5 @@ pub(in crate::runtime) fn finish(takeover: Takeover) {
             logging::write_stderr(format_args!("{text}"));
             logging::exit_process_immediately(exit_code)
         }
-    }
-}
-
-/// The directory in which a takeover has left etcd's files.
-pub(in crate::runtime) struct EtcdCopy {
-    path: PathBuf,
-    /// Spares most nodes a system call for each status.
-    may_exist: AtomicBool,
-}
-
-impl EtcdCopy {
-    pub(in crate::runtime) fn new(config: &Config) -> EtcdCopy {
-        let path = config.etcd.as_ref().map(|member| takeover::copy_in(&member.data_dir));
-        EtcdCopy { may_exist: path.is_some().into(), path: path.unwrap_or_default() }
-    }
-
-    /// Call this only once the node has a leader. Before that, the copy may be incomplete.
-    pub(in crate::runtime) fn finding(&self) -> Option<Finding> {
-        let exists = self.may_exist.load(Ordering::Relaxed) && self.path.exists();
-        self.may_exist.store(exists, Ordering::Relaxed);
-        exists.then(|| Finding::new(Kind::EtcdCopy, format!("etcd's old files are in {}", self.path.display())))
     }
 }

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -9,16 +10,44 @@ use base::mailbox::{Batch, Parking, Receiver, Sender, ThreadPark, Wake, link};
 use mio::{Events, Poll, Waker};
 
 use crate::net::sockets::WAKER;
-use crate::runtime::lifecycle::stop::StopSwitch;
 
-/// The handles with which a thread sleeps, is woken and is stopped. They are created before the thread starts, so that links to the
-/// thread can be set up first.
-pub(in crate::runtime) struct Place<W> {
+/// The means by which a thread sleeps, is woken and is stopped. A handle is created before its thread starts, so that
+/// links to the thread can be set up first.
+pub(in crate::runtime) struct ThreadHandle<W> {
     /// The poll or park in which the thread sleeps.
     pub(in crate::runtime) wait: W,
     /// Wakes the thread.
     pub(in crate::runtime) parking: Arc<Parking>,
     pub(in crate::runtime) stop: StopSwitch,
+}
+
+/// The stop flag of one thread. It cannot be reset.
+#[derive(Clone)]
+pub struct StopSwitch {
+    asked: Arc<AtomicBool>,
+    parking: Arc<Parking>,
+}
+
+impl StopSwitch {
+    /// Creates the flag for the thread that sleeps in `parking`.
+    pub fn new(parking: Arc<Parking>) -> StopSwitch {
+        StopSwitch { asked: Arc::new(AtomicBool::new(false)), parking }
+    }
+
+    /// Asks the thread to stop, and wakes it. The fence in `notify` ensures that a thread about to sleep sees the flag.
+    pub fn ask(&self) {
+        self.asked.store(true, Ordering::Release);
+        self.parking.notify();
+    }
+
+    pub fn wake(&self) {
+        self.parking.notify();
+    }
+
+    /// Whether the thread was asked to stop. The thread must also check this before it sleeps.
+    pub fn is_asked(&self) -> bool {
+        self.asked.load(Ordering::Acquire)
+    }
 }
 
 /// A thread that is joined at shutdown.
@@ -39,12 +68,12 @@ impl Wake for PollWaker {
     }
 }
 
-impl Place<Poll> {
+impl ThreadHandle<Poll> {
     /// Creates the waiting state for a thread that polls sockets.
-    pub(in crate::runtime) fn in_poll() -> io::Result<Place<Poll>> {
+    pub(in crate::runtime) fn in_poll() -> io::Result<ThreadHandle<Poll>> {
         let poll = Poll::new()?;
         let waker = Waker::new(poll.registry(), WAKER)?;
-        Ok(Place::new(poll, Parking::new(Arc::new(PollWaker(waker)))))
+        Ok(ThreadHandle::new(poll, Parking::new(Arc::new(PollWaker(waker)))))
     }
 
     /// Waits for events, then marks the thread as awake. A signal ends the wait without events. `who` names the thread if it panics.
@@ -57,21 +86,21 @@ impl Place<Poll> {
     }
 }
 
-impl Place<Arc<ThreadPark>> {
+impl ThreadHandle<Arc<ThreadPark>> {
     /// Creates the waiting state for a thread without sockets.
-    pub(in crate::runtime) fn in_park() -> Place<Arc<ThreadPark>> {
+    pub(in crate::runtime) fn in_park() -> ThreadHandle<Arc<ThreadPark>> {
         let park = Arc::new(ThreadPark::default());
-        Place::new(park.clone(), Parking::new(park))
+        ThreadHandle::new(park.clone(), Parking::new(park))
     }
 }
 
-impl<W> Place<W> {
-    fn new(wait: W, parking: Arc<Parking>) -> Place<W> {
-        Place { wait, stop: StopSwitch::new(parking.clone()), parking }
+impl<W> ThreadHandle<W> {
+    fn new(wait: W, parking: Arc<Parking>) -> ThreadHandle<W> {
+        ThreadHandle { wait, stop: StopSwitch::new(parking.clone()), parking }
     }
 
     /// Creates a link from this thread to `other`.
-    pub(in crate::runtime) fn link_to<B: Batch, O>(&self, other: &Place<O>) -> (Sender<B>, Receiver<B>) {
+    pub(in crate::runtime) fn link_to<B: Batch, O>(&self, other: &ThreadHandle<O>) -> (Sender<B>, Receiver<B>) {
         link(other.parking.clone(), self.parking.clone())
     }
 }
@@ -110,7 +139,7 @@ mod tests {
     /// Each of two threads exits only after the other was also asked to stop.
     #[test]
     fn the_threads_of_a_group_are_all_asked_before_one_is_waited_for() {
-        let switches: Vec<StopSwitch> = (0..2).map(|_| Place::in_park().stop).collect();
+        let switches: Vec<StopSwitch> = (0..2).map(|_| ThreadHandle::in_park().stop).collect();
         let (sender, receiver) = std::sync::mpsc::channel();
         let group = (0..2).map(|number: usize| {
             let (other, sender) = (switches[1 - number].clone(), sender.clone());

@@ -51,7 +51,7 @@ impl RaftLoop {
     pub(super) fn hand_over_fetchers(&mut self) {
         for fetcher in self.peers.take_fetchers() {
             if is_query(&fetcher.socket) {
-                answer(&self.process, fetcher.node, fetcher.socket);
+                answer(&self.links.diagnostics, fetcher.node, fetcher.socket);
             } else {
                 self.links.jobs.batch().push(Job::Serve(Box::new(fetcher)));
             }

@@ -1,4 +1,5 @@
-//! State shared by the threads of a process: the settings, and the data that each thread publishes for replies and the admin pages.
+//! The data that the threads of a process share: the settings, and what each thread publishes for the others. It knows
+//! no thread. The reporter makes the status from it.
 
 use std::io::Write as _;
 use std::sync::{Arc, OnceLock};
@@ -11,41 +12,27 @@ use base::time::Time;
 use datadir::data_directory::DataDirectory;
 use engine::replica::{Published, Stop};
 use front::{Protocol, etcd, redis};
-use health::{Finding, Kind, Probe, Vitals};
 use protocol::members::Members;
-use protocol::reply::{Build, NodeStatus};
-use protocol::{EntryId, Index};
+use protocol::reply::Build;
 
+use super::addresses::Addresses;
+use super::certificates::Certificates;
 use super::client_limits::{Limit, ReachedLimits};
 use super::events::Events;
 use super::freeze::StoredFreeze;
 use super::gauges::Gauges;
 use super::live::Live;
 use super::log_rate::LogRate;
-use super::metrics_table;
 use super::past_losses::PastLosses;
+use super::queries::Queries;
 use super::settings::Config;
 use crate::background::{Background, Task};
 use crate::net::hosts::Hosts;
 use crate::net::port::Port;
 use crate::net::refusals::Cause;
 use crate::net::stream::{Origin, Remote, Stream};
-use crate::net::tls::FileError;
-use crate::runtime::addresses::Addresses;
-use crate::runtime::certificates::Certificates;
-use crate::runtime::diagnostics::Diagnostics;
-use crate::runtime::lifecycle::takeover::EtcdCopy;
-use crate::runtime::passwords::Passwords;
 use crate::runtime::plumbing::pinning::Cores;
-use crate::runtime::witness::{PairFacts, WitnessThreads};
 use crate::{limits, logging};
-
-/// The log as this process has found it.
-pub(in crate::runtime) struct FoundLog {
-    pub(in crate::runtime) committed: Index,
-    pub(in crate::runtime) last: EntryId,
-    pub(in crate::runtime) written_ms: Option<u64>,
-}
 
 /// Process-wide state, shared by all threads.
 pub(in crate::runtime) struct Process {
@@ -61,10 +48,9 @@ pub(in crate::runtime) struct Process {
     pub(in crate::runtime) metrics: Metrics,
     pub(in crate::runtime) redis: Arc<redis::Shared>,
     pub(in crate::runtime) etcd: Arc<etcd::Shared>,
-    pub(in crate::runtime) passwords: Passwords,
     pub(in crate::runtime) gauges: Gauges,
     pub(in crate::runtime) events: Events,
-    pub(in crate::runtime) diagnostics: Diagnostics,
+    pub(in crate::runtime) queries: Queries,
     pub(in crate::runtime) background: Background,
     pub(in crate::runtime) log_rate: Arc<LogRate>,
     /// The exit code and the message, once the node has learnt that it was removed from its cluster.
@@ -84,12 +70,9 @@ pub(in crate::runtime) struct Process {
     pub(in crate::runtime) clients_max: usize,
     /// Connection counts per client address. `None` if there is no per-address limit.
     hosts: Option<Hosts>,
-    etcd_copy: EtcdCopy,
     pub(in crate::runtime) past_losses: PastLosses,
-    found_log: FoundLog,
     pub(in crate::runtime) freeze: StoredFreeze,
     pub(in crate::runtime) addresses: Addresses,
-    pub(in crate::runtime) witness: WitnessThreads,
 }
 
 impl Process {
@@ -108,23 +91,20 @@ impl Process {
         started: Time,
         published: Arc<Published>,
         files: usize,
-        found_log: FoundLog,
     ) -> Process {
         // Clients must not use up the file descriptors that the log and the peers need.
         let for_tls = if config.tls.is_some() { limits::tls::OPEN_FILES_KEPT } else { 0 };
         let kept = limits::OPEN_FILES_KEPT + for_tls + 3 * usize::from(config.io_threads);
-        let live = Live::new(&config);
         config.archives.iter().for_each(|name| published.archive.expect(started, name));
         Process {
             redis: Arc::new(redis::Shared::new(config.of_redis(), started, SplitMix64::new(started.0).draw())),
             etcd: Arc::new(etcd::Shared::new(config.of_etcd())),
-            passwords: Passwords::new(published.clone(), live.logs.clone()),
-            live,
+            live: Live::new(&config),
             published,
             metrics: Metrics::default(),
             gauges: Gauges::new(started, config.io_threads, config.credits),
             events: Events::default(),
-            diagnostics: Diagnostics::default(),
+            queries: Queries::default(),
             started_ms: crate::system::wall_clock_ms(),
             background: logging::background(),
             log_rate: Arc::new(LogRate::new(config.election_timeout_min)),
@@ -133,12 +113,9 @@ impl Process {
             certificates: config.tls.as_ref().map(Certificates::new).map(Arc::new),
             started,
             hosts: Hosts::bounded(config.clients_per_address),
-            etcd_copy: EtcdCopy::new(&config),
             past_losses: PastLosses::read(&disk, &config.data),
-            found_log,
             freeze: StoredFreeze::read(&disk, &config.data),
             addresses: Addresses::default(),
-            witness: WitnessThreads::new(config.witness_access.clone()),
             files_max: files,
             cores: if config.pins_threads { Cores::choose(config.io_threads) } else { Cores::default() },
             reached_limits: ReachedLimits::default(),
@@ -176,88 +153,15 @@ impl Process {
         is_remote && stream.origin() == Origin::Tls && !self.config.is_insecure && !is_open
     }
 
+    /// Whether this node uses TLS towards the peer at `address`, whose name is not resolved yet (C-54, C-121).
+    pub(in crate::runtime) fn dials_with_tls(&self, address: &str) -> bool {
+        let is_able = self.config.tls.as_ref().is_some_and(|tls| tls.credentials.can_dial());
+        is_able && self.config.etcd.as_ref().is_none_or(|own| own.dials_with_tls(&self.published.listed(), address))
+    }
+
     /// Creates a metrics recorder for one thread.
     pub(in crate::runtime) fn recorder(&self) -> Recorder {
         self.metrics.recorder()
-    }
-
-    /// The node's status, the same for clients and for the admin pages.
-    pub(in crate::runtime) fn status(&self, now: Time) -> NodeStatus {
-        let published = &self.published;
-        published.note_poll();
-        let mut counters = self.metrics.named();
-        counters.extend(metrics_table::in_status(self, now));
-        // The index and its digest share one counter, so `raftkv verify` cannot pair a digest with the wrong index.
-        counters
-            .extend(published.digests.own().map(|(index, digest)| (format!("state_digest_at_{}", index.0), digest)));
-        counters.extend(published.memory.parts().map(|(part, bytes)| (format!("memory_{part}_bytes"), bytes)));
-        counters.extend(self.live.counters(&self.config));
-        let admits_any_host = self.config.admits_any_host() || self.addresses.admits_any_host();
-        let is_open = admits_any_host && !published.users.known().users.is_restricted();
-        counters.extend(is_open.then(|| (health::OPEN_COUNTER.to_owned(), 1)));
-        counters.extend(self.live.rates.has_delayed_recently(now).then(|| (health::LIMITED_COUNTER.to_owned(), 1)));
-        let lags = published.archive.lags(now).into_iter();
-        counters.extend(lags.map(|(name, lag)| (format!("{}{name}", health::ARCHIVE_LAG_PREFIX), lag.into())));
-        counters.extend(health::Revoked::counters(&self.revoked()));
-        counters.extend(PairFacts::of(self, now).map(|pair| pair.side().counter()));
-        let of_replica = published.status(self.config.id);
-        counters.extend(self.waiting_log_counter(&of_replica));
-        counters.extend(of_replica.counters);
-        let mut status = NodeStatus {
-            name: self.config.name.clone(),
-            uptime_ms: now.since(self.started).as_millis(),
-            counters,
-            build: self.build.clone(),
-            ..of_replica
-        };
-        Finding::report(self.findings(now), &mut status);
-        status
-    }
-
-    /// The counter for [`health::WaitingLog`].
-    fn waiting_log_counter(&self, status: &NodeStatus) -> Option<(String, u64)> {
-        let found = &self.found_log;
-        let is_waiting = status.leader.is_none() && status.applied_index <= found.committed && found.last.index.0 > 0;
-        // A leader may have sent entries, and failed before it committed one.
-        let is_as_found = (self.published.last_term(), status.durable_index) == (found.last.term, found.last.index);
-        let written_ms = if is_as_found { found.written_ms } else { None };
-        is_waiting.then(|| (health::LOG_WRITTEN_COUNTER.to_owned(), written_ms.unwrap_or(0)))
-    }
-
-    /// The node's problems and warnings; empty if all is well.
-    pub(in crate::runtime) fn findings(&self, now: Time) -> Vec<Finding> {
-        let as_kind = |kind| move |text: String| Finding::new(kind, text);
-        let mut findings = self.published.findings(now);
-        findings.extend(PairFacts::of(self, now).iter().flat_map(|pair| pair.findings(now)));
-        findings.extend(self.stopping().into_iter().chain(self.freeze.finding()).chain(self.addresses.finding()));
-        findings.extend(Task::ALL.into_iter().filter_map(|task| self.failure(task)).map(as_kind(Kind::TaskFailed)));
-        findings.extend(
-            self.certificates.iter().flat_map(|certificates| certificates.notes()).map(as_kind(Kind::Certificate)),
-        );
-        findings.extend(self.gauges.yielded().map(as_kind(Kind::DiskShort)));
-        findings.extend(self.reached_limits.findings(now));
-        findings.extend(self.live.rejected_reload().map(as_kind(Kind::ReloadFailed)));
-        findings.extend(self.published.leader().and_then(|_| self.etcd_copy.finding()));
-        // A short copy may still regain its entries, and has a finding of its own meanwhile.
-        if !self.published.is_short_copy() {
-            findings.extend(self.past_losses.findings());
-        }
-        findings.extend(self.weakened().into_iter().map(as_kind(Kind::Weakened)));
-        findings
-    }
-
-    /// The warnings about protections that are not in full force (C-281).
-    fn weakened(&self) -> Vec<String> {
-        let dismissible = |text| format!("{text}. A reload of the settings (SIGHUP) dismisses this warning");
-        let mut texts = Vec::from_iter(base::cautions::texts().into_iter().map(dismissible));
-        let open_access = &self.live.loaded().open_access;
-        texts.extend_from_slice(open_access);
-        texts.extend(self.addresses.open_access().into_iter().filter(|text| !open_access.contains(text)));
-        if let Some(certificates) = &self.certificates {
-            let describe = |FileError { path, why, .. }: &FileError| format!("{}: {why}", path.display());
-            texts.extend(certificates.credentials().material.warnings.iter().map(describe));
-        }
-        texts
     }
 
     /// The certificates that this node refuses, by CA (C-282).
@@ -276,27 +180,6 @@ impl Process {
             };
         }
         members
-    }
-
-    pub(in crate::runtime) fn vitals(&self, now: Time) -> Vitals {
-        self.published.note_poll();
-        Vitals {
-            hung_for: self.gauges.raft_hung_for(now),
-            is_stopping: self.gauges.is_stopping(),
-            is_full: self.published.capacity() != protocol::message::Capacity::Enough,
-            cannot_commit: self.published.cannot_commit(),
-            is_learner: self.published.lacks_vote(),
-            lost_address: self.addresses.loss(),
-            replica: self.published.ready(),
-        }
-    }
-
-    pub(in crate::runtime) fn ready(&self, now: Time) -> Result<(), Finding> {
-        self.vitals(now).answer(Probe::Ready)
-    }
-
-    fn stopping(&self) -> Option<Finding> {
-        self.gauges.is_stopping().then(|| Finding::new(Kind::Stopping, "stopping"))
     }
 
     /// The error of a failing background task. A failed snapshot fetch is ignored once the node no longer needs a snapshot.

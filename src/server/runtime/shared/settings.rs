@@ -21,10 +21,11 @@ use protocol::roster::Description;
 use protocol::{ClusterId, Incarnation, NodeId};
 use raft::Tuning;
 
+use super::etcd_member::EtcdMember;
 use crate::net::listen::{Endpoint, ListenAt};
 use crate::net::port::Port;
 use crate::net::tls::{Credentials, Files, Mode, Policy};
-use crate::runtime::{EtcdMember, Routes};
+use crate::runtime::routes::Routes;
 use crate::{limits, logging, system};
 
 /// A validated configuration. The server does not check it again.

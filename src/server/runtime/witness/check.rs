@@ -1,5 +1,9 @@
 //! The periodic check that this node could use the witness. An expired key or a full store must show before the other
 //! member fails.
+//!
+//! A check reads from the bucket and writes to it. The replica's own requests count too, because a store may refuse a
+//! claim although it passes the checks: two failed requests in a row are a failed check, and no check passes while
+//! requests fail.
 
 use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
@@ -9,9 +13,8 @@ use log::{info, warn};
 use protocol::NodeId;
 use protocol::configuration::Configuration;
 use protocol::pair::Witness;
-use s3::witness::Store;
 
-use super::WitnessThreads;
+use super::{WitnessThreads, is_within};
 use crate::limits::{
     WITNESS_CHECK_GAP_MS, WITNESS_CHECK_MS, WITNESS_FAILURE_MS, WITNESS_RECHECK_MS, WITNESS_VERSION_MS,
 };
@@ -19,7 +22,7 @@ use crate::logging::lock;
 
 /// The result of this node's last check, or of the replica's requests while those fail.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(in crate::runtime) enum Reach {
+pub(super) enum CheckResult {
     /// There is no witness, or this node has no use for it.
     #[default]
     NotNeeded,
@@ -32,16 +35,25 @@ pub(in crate::runtime) enum Reach {
     },
 }
 
+impl CheckResult {
+    pub(super) fn is_failure(&self) -> bool {
+        matches!(self, CheckResult::Fails { .. })
+    }
+}
+
 pub(in crate::runtime) struct Checks {
     /// The lock is never held during a request.
     state: Mutex<State>,
-    wake: (Sender<()>, Receiver<()>),
+    /// Ends the pause of the thread that checks.
+    wake: Sender<()>,
+    woken: Receiver<()>,
 }
 
 #[derive(Clone, Default)]
 struct State {
+    /// The witness in force, if this node needs it.
     witness: Option<Witness>,
-    reach: Reach,
+    result: CheckResult,
     /// One member is demoted. The replica then sends no periodic requests, which would show a failure early.
     is_alone: bool,
     /// The end of the replica's last request, if that has failed.
@@ -52,113 +64,141 @@ struct State {
 
 impl Checks {
     pub(super) fn new() -> Checks {
-        Checks { state: Mutex::default(), wake: bounded(1) }
+        let (wake, woken) = bounded(1);
+        Checks { state: Mutex::default(), wake, woken }
     }
 
-    pub(in crate::runtime) fn reach(&self) -> Reach {
-        lock(&self.state).reach.clone()
+    pub(super) fn result(&self) -> CheckResult {
+        lock(&self.state).result.clone()
     }
 
-    /// Takes the configuration in force. A node needs the witness if it is one of at most two voters, or will be.
+    /// Takes the configuration in force. A new witness, and the beginning or end of a time alone, are checked at once.
     pub(in crate::runtime) fn follow(&self, configuration: &Configuration, own: NodeId) {
-        let will_vote = configuration.learners.iter().any(|learner| learner.member.id == own && learner.is_to_vote);
-        let voters = configuration.voters.len() + usize::from(will_vote);
-        let is_needed = voters <= 2 && (will_vote || configuration.is_voter(own));
-        let witness = configuration.pairing.witness.clone().filter(|_| is_needed);
+        let witness = if needs_witness(configuration, own) { configuration.pairing.witness.clone() } else { None };
         let is_alone = configuration.pairing.demoted.is_some();
         let mut state = lock(&self.state);
         if state.witness != witness {
-            let reach = if witness.is_some() { Reach::Unchecked } else { Reach::NotNeeded };
-            *state = State { witness, reach, is_alone, ..State::default() };
-            self.hurry();
+            let result = if witness.is_some() { CheckResult::Unchecked } else { CheckResult::NotNeeded };
+            *state = State { witness, result, is_alone, ..State::default() };
+            self.check_now();
         } else if state.is_alone != is_alone {
             state.is_alone = is_alone;
-            self.hurry();
+            self.check_now();
         }
     }
 
-    /// Takes the result of a request of the replica. Two failures in a row count as a failed check, because a store
-    /// may refuse a claim although it passes the checks. A result that contradicts the last check hurries the next.
-    pub(super) fn note_request(&self, witness: &Witness, error: Option<&s3::Error>) {
+    /// Notes that the store has answered a request of the replica.
+    pub(super) fn note_answered_request(&self, witness: &Witness) {
         let Some(mut state) = self.state_of(witness) else { return };
-        if error.is_some() == (state.reach == Reach::Works) {
-            self.hurry();
+        state.failed_request = None;
+        if state.result != CheckResult::Works {
+            self.check_now();
         }
-        let is_repeated = state.do_requests_fail();
-        state.failed_request = error.map(|_| Instant::now());
-        if let Some(error) = error.filter(|_| is_repeated) {
+    }
+
+    /// Notes that a request of the replica has failed. The second failure in a row counts as a failed check.
+    pub(super) fn note_failed_request(&self, witness: &Witness, error: &s3::Error) {
+        let Some(mut state) = self.state_of(witness) else { return };
+        if state.result == CheckResult::Works {
+            self.check_now();
+        }
+        if state.do_requests_fail() {
             state.fail(error);
         }
+        state.failed_request = Some(Instant::now());
     }
 
+    /// Takes the result of [`check`].
     fn note_check(&self, witness: &Witness, result: Result<Option<Instant>, s3::Error>) {
         let Some(mut state) = self.state_of(witness) else { return };
-        match result {
-            Err(error) => state.fail(&error),
-            Ok(_) if state.do_requests_fail() => {}
-            Ok(last_version) => {
-                if matches!(state.reach, Reach::Fails { .. }) {
-                    info!("this node can use the witness again");
-                }
-                state.reach = Reach::Works;
-                state.last_version = last_version;
-            }
+        let last_version = match result {
+            Ok(last_version) => last_version,
+            Err(error) => return state.fail(&error),
+        };
+        if state.do_requests_fail() {
+            return;
         }
+        if state.result.is_failure() {
+            info!("this node can use the witness again");
+        }
+        state.result = CheckResult::Works;
+        state.last_version = last_version;
     }
 
-    /// Returns `None` unless this is the witness in force.
+    /// Returns `None` if another witness has come into force, so that a late result about this one is ignored.
     fn state_of(&self, witness: &Witness) -> Option<MutexGuard<'_, State>> {
-        Some(lock(&self.state)).filter(|state| state.witness.as_ref() == Some(witness))
+        let state = lock(&self.state);
+        if state.witness.as_ref() == Some(witness) { Some(state) } else { None }
     }
 
-    fn hurry(&self) {
-        let _ = self.wake.0.try_send(());
+    fn check_now(&self) {
+        let _ = self.wake.try_send(());
     }
 }
 
 impl State {
     fn do_requests_fail(&self) -> bool {
-        self.failed_request.is_some_and(|at| at.elapsed() < Duration::from_millis(WITNESS_FAILURE_MS))
+        is_within(self.failed_request, WITNESS_FAILURE_MS)
     }
 
+    /// Records a failure, and logs it unless it has the same cause as the last one.
     fn fail(&mut self, error: &s3::Error) {
-        let is_known = matches!(&self.reach, Reach::Fails { brief } if *brief == error.brief());
-        if !is_known {
+        let failure = CheckResult::Fails { brief: error.brief() };
+        if self.result != failure {
             warn!("this node cannot use the witness: {error}");
         }
-        self.reach = Reach::Fails { brief: error.brief() };
+        self.result = failure;
         self.last_version = None;
     }
 
+    /// The time until the next check.
     fn pause(&self) -> Duration {
-        let is_calm = self.reach == Reach::Works && !self.is_alone;
+        let is_calm = self.result == CheckResult::Works && !self.is_alone;
         Duration::from_millis(if is_calm { WITNESS_CHECK_MS } else { WITNESS_RECHECK_MS })
     }
 }
 
-pub(super) fn run(threads: &WitnessThreads, own: NodeId) {
+/// A node needs the witness if it is one of at most two voters, or will be.
+fn needs_witness(configuration: &Configuration, own: NodeId) -> bool {
+    let will_vote = configuration.learners.iter().any(|learner| learner.member.id == own && learner.is_to_vote);
+    let voters = configuration.voters.len() + usize::from(will_vote);
+    voters <= 2 && (will_vote || configuration.is_voter(own))
+}
+
+/// The loop of the thread `witness-check`.
+pub(super) fn run(threads: &WitnessThreads) {
     let checks = &threads.checks;
     loop {
         let State { witness, last_version, .. } = lock(&checks.state).clone();
         let Some(witness) = witness else {
-            let _ = checks.wake.1.recv();
+            let _ = checks.woken.recv();
             continue;
         };
-        let attempt = || check(&*threads.store(&witness)?, witness.id, own, last_version);
+        let mut result = check(threads, &witness, last_version);
         // Stores fail a request now and then, and a claim repeats its requests too.
-        checks.note_check(&witness, attempt().or_else(|_| attempt()));
+        if result.is_err() {
+            result = check(threads, &witness, last_version);
+        }
+        checks.note_check(&witness, result);
+        // `check_now` cannot shorten this part of the pause, which bounds the rate of requests.
         std::thread::sleep(Duration::from_millis(WITNESS_CHECK_GAP_MS));
         let pause = lock(&checks.state).pause();
-        let _ = checks.wake.1.recv_timeout(pause);
+        let _ = checks.woken.recv_timeout(pause);
     }
 }
 
 /// Returns the new [`State::last_version`]. The write comes last, so that a check that keeps failing adds no versions.
-fn check(store: &Store, id: u64, own: NodeId, last_version: Option<Instant>) -> Result<Option<Instant>, s3::Error> {
-    store.probe(&format!("{id:016x}/probe"))?;
-    if last_version.is_some_and(|at| at.elapsed() < Duration::from_millis(WITNESS_VERSION_MS)) {
+fn check(
+    threads: &WitnessThreads,
+    witness: &Witness,
+    last_version: Option<Instant>,
+) -> Result<Option<Instant>, s3::Error> {
+    let store = threads.store(witness)?;
+    store.probe(&format!("{:016x}/probe", witness.id))?;
+    // A bucket with versions keeps every write, so checks write to it only rarely.
+    if is_within(last_version, WITNESS_VERSION_MS) {
         return Ok(last_version);
     }
-    let is_versioned = store.overwrite(&format!("{id:016x}/probe-node-{own}"))?;
-    Ok(is_versioned.then(Instant::now))
+    let is_versioned = store.overwrite(&format!("{:016x}/probe-node-{}", witness.id, threads.process.config.id))?;
+    Ok(if is_versioned { Some(Instant::now()) } else { None })
 }

@@ -19,7 +19,10 @@ pub fn close_epochs(epochs: &Epochs, access: &Access) -> Closing {
     epochs.close(&mut |action| {
         let store = store.as_ref().map_err(ToString::to_string)?;
         let mut why = format!("the store has not answered all requests within {} s", CLOSING_TIME.as_secs());
-        for _ in (0..ATTEMPTS_MAX).take_while(|_| Instant::now() < deadline) {
+        for _ in 0..ATTEMPTS_MAX {
+            if Instant::now() >= deadline {
+                break;
+            }
             match attempt(store, epochs.witness.id, action) {
                 Ok(answer) => return Ok(answer),
                 Err(error) => why = error.to_string(),

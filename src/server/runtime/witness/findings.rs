@@ -8,8 +8,7 @@ use health::{Finding, Kind, NO_LEADER_IN_PAIR, Side, named};
 use protocol::configuration::Configuration;
 use protocol::{Incarnation, NodeId};
 
-use super::{Reach, place_of};
-use crate::runtime::shared::process::Process;
+use super::{CheckResult, WitnessThreads, place_of};
 
 /// The way out if both members run, and the latest directory of one cannot be put back (C-389).
 const RECOVER_BOTH: &str = "If that is lost, or if a clone of the pair has used the witness instead, stop both nodes, \
@@ -21,7 +20,7 @@ pub(in crate::runtime) struct PairFacts {
     /// The newest configuration in the log.
     configuration: Arc<Configuration>,
     condition: PairCondition,
-    reach: Reach,
+    check: CheckResult,
     leader: Option<NodeId>,
     /// The members whose known data directories are connected.
     connected: Vec<NodeId>,
@@ -52,7 +51,8 @@ enum Obstacle {
 
 impl PairFacts {
     /// Returns `None` without a witness.
-    pub(in crate::runtime) fn of(process: &Process, now: Time) -> Option<PairFacts> {
+    pub(in crate::runtime) fn of(threads: &WitnessThreads, now: Time) -> Option<PairFacts> {
+        let process = &threads.process;
         let published = &process.published;
         let (configuration, condition) = published.pair();
         configuration.pairing.witness.as_ref()?;
@@ -61,7 +61,7 @@ impl PairFacts {
             own: process.config.id,
             configuration,
             condition,
-            reach: process.witness.checks.reach(),
+            check: threads.checks.result(),
             leader: published.leader(),
             connected: connected.map(|state| state.member.id).collect(),
             is_frozen: process.freeze.id().is_some(),
@@ -74,7 +74,7 @@ impl PairFacts {
     }
 
     pub(in crate::runtime) fn reaches_witness(&self) -> bool {
-        self.reach == Reach::Works
+        self.check == CheckResult::Works
     }
 
     /// Whether the witness shows that this node lacks its own time alone, or as a sole voter a later epoch. A ticket
@@ -91,7 +91,7 @@ impl PairFacts {
 
     /// Whether this node is about to learn that from the witness.
     pub(in crate::runtime) fn awaits_witness(&self) -> bool {
-        !self.condition.is_current && self.condition.epoch.is_none() && !matches!(self.reach, Reach::Fails { .. })
+        !self.condition.is_current && self.condition.epoch.is_none() && !self.check.is_failure()
     }
 
     /// Whether this node is one of two voters, or was until one of them went on alone.
@@ -103,7 +103,7 @@ impl PairFacts {
         let pairing = &self.configuration.pairing;
         Side {
             location: pairing.witness.as_ref().map(|witness| place_of(witness).location()).unwrap_or_default(),
-            takeover_epoch: self.can_take_over().then_some(pairing.epoch),
+            takeover_epoch: if self.can_take_over() { Some(pairing.epoch) } else { None },
         }
     }
 
@@ -123,50 +123,70 @@ impl PairFacts {
         Some(members[1 - own])
     }
 
+    fn serves_as_pair(&self) -> bool {
+        self.leader.is_some() && self.configuration.voters.len() == 2
+    }
+
     /// Lasting obstacles come first, so that an operator's claim is advised only where it can succeed.
     fn obstacle(&self) -> Option<Obstacle> {
         let PairCondition { epoch, has_lost, is_current, .. } = self.condition;
-        let Some(partner) = self.partner().filter(|_| self.configuration.pairing.is_armed) else {
+        let Some(partner) = self.partner() else { return Some(Obstacle::Disarmed) };
+        if !self.configuration.pairing.is_armed {
             return Some(Obstacle::Disarmed);
-        };
-        let is_of =
-            |node, disk: Incarnation| self.configuration.member(node).is_some_and(|member| member.incarnation == disk);
-        Some(match epoch {
-            Some(EpochState::Alone(_)) => Obstacle::TimeAlone,
-            Some(EpochState::Decided(disk)) if is_of(partner, disk) => Obstacle::OtherHasTicket,
-            Some(EpochState::Decided(disk)) if !is_of(self.own, disk) => Obstacle::UsedTicket,
-            Some(EpochState::NoMarker) => Obstacle::NoMarker,
-            _ if self.is_frozen => Obstacle::Frozen,
-            _ if matches!(self.reach, Reach::Fails { .. }) => Obstacle::Unreachable,
-            _ if has_lost => Obstacle::LostClaim,
-            Some(EpochState::Decided(_)) => Obstacle::EarlierTicket,
-            _ if epoch != Some(EpochState::Open) || !self.reaches_witness() => Obstacle::Unchecked,
-            _ if !is_current => Obstacle::NotCurrent,
-            _ => return None,
-        })
+        }
+        match epoch {
+            Some(EpochState::Alone(_)) => return Some(Obstacle::TimeAlone),
+            Some(EpochState::Decided(disk)) if self.is_disk_of(partner, disk) => return Some(Obstacle::OtherHasTicket),
+            Some(EpochState::Decided(disk)) if !self.is_disk_of(self.own, disk) => return Some(Obstacle::UsedTicket),
+            Some(EpochState::NoMarker) => return Some(Obstacle::NoMarker),
+            _ => {}
+        }
+        if self.is_frozen {
+            Some(Obstacle::Frozen)
+        } else if self.check.is_failure() {
+            Some(Obstacle::Unreachable)
+        } else if has_lost {
+            Some(Obstacle::LostClaim)
+        } else if matches!(epoch, Some(EpochState::Decided(_))) {
+            Some(Obstacle::EarlierTicket)
+        } else if epoch != Some(EpochState::Open) || !self.reaches_witness() {
+            Some(Obstacle::Unchecked)
+        } else if !is_current {
+            Some(Obstacle::NotCurrent)
+        } else {
+            None
+        }
+    }
+
+    fn is_disk_of(&self, node: NodeId, disk: Incarnation) -> bool {
+        self.configuration.member(node).is_some_and(|member| member.incarnation == disk)
     }
 
     fn alone(&self, now: Time) -> Option<Finding> {
         let demoted = self.configuration.pairing.demoted?;
         let is_alone = self.leader == Some(self.own) && self.configuration.voters.len() == 1;
-        is_alone.then(|| {
-            let span = rounded(now.since(self.condition.demoted_since.unwrap_or(now)));
-            let effect = format!("new writes are on one disk until node {demoted} has caught up");
-            Finding::new(Kind::Alone, format!("node {} has been alone for {span}: {effect}", self.own))
-        })
+        if !is_alone {
+            return None;
+        }
+        let span = rounded(now.since(self.condition.demoted_since.unwrap_or(now)));
+        let effect = format!("new writes are on one disk until node {demoted} has caught up");
+        Some(Finding::new(Kind::Alone, format!("node {} has been alone for {span}: {effect}", self.own)))
     }
 
     fn unusable(&self) -> Option<Finding> {
-        let Reach::Fails { brief } = &self.reach else { return None };
+        let CheckResult::Fails { brief } = &self.check else { return None };
         let partner = self.partner()?;
-        let serves_as_pair = self.leader.is_some() && self.configuration.voters.len() == 2;
-        let effect = if serves_as_pair { format!(": {}", loss_of(partner)) } else { String::new() };
+        let effect = if self.serves_as_pair() { format!(": {}", loss_of(partner)) } else { String::new() };
         Some(Finding::new(Kind::WitnessUnusable, format!("node {} cannot use the witness ({brief}){effect}", self.own)))
     }
 
     fn no_failover(&self) -> Option<Finding> {
-        let partner = self.partner().filter(|_| self.leader.is_some() && self.configuration.voters.len() == 2)?;
-        let obstacle = self.obstacle().filter(|obstacle| *obstacle != Obstacle::Unreachable)?;
+        let partner = self.partner()?;
+        let obstacle = self.obstacle()?;
+        // An unusable witness has a finding of its own.
+        if !self.serves_as_pair() || obstacle == Obstacle::Unreachable {
+            return None;
+        }
         let text = format!("node {} cannot take over, because {}: {}", self.own, obstacle.cause(), loss_of(partner));
         Some(Finding::new(Kind::NoFailover, text))
     }
@@ -247,7 +267,7 @@ impl PairFacts {
         let without_proof = |cause: &str| {
             format!("node {own} has not met {learners} since its start, and {cause}. Start {learners}. {claim}")
         };
-        match (self.condition.epoch, &self.reach) {
+        match (self.condition.epoch, &self.check) {
             _ if self.is_outdated_copy() => format!(
                 "{outdated}. If that is lost, start only {learners}, and ask `raftkv status` again, which may advise \
                  a recovery. If a clone of the pair has used the witness instead, let node {own} run, and start {learners}"
@@ -258,7 +278,7 @@ impl PairFacts {
                  {learners}. {claim}"
             ),
             (Some(EpochState::NoMarker), _) => without_proof(Obstacle::NoMarker.cause()),
-            (_, Reach::Fails { .. }) => without_proof(Obstacle::Unreachable.cause()),
+            (_, CheckResult::Fails { .. }) => without_proof(Obstacle::Unreachable.cause()),
             _ => format!("node {own} waits for an answer of the witness. Start {learners}"),
         }
     }
@@ -332,7 +352,7 @@ mod tests {
             own: NodeId(0),
             configuration: Arc::new(configuration),
             condition: PairCondition { is_current: true, epoch: Some(EpochState::Open), ..PairCondition::default() },
-            reach: Reach::Works,
+            check: CheckResult::Works,
             leader: Some(NodeId(1)),
             connected: vec![NodeId(0), NodeId(1)],
             is_frozen: false,
@@ -351,8 +371,8 @@ mod tests {
         (|facts| facts.condition.epoch = Some(EpochState::Decided(Incarnation(2))), false),
         (|facts| facts.condition.has_lost = true, false),
         (|facts| facts.condition.is_current = false, true),
-        (|facts| facts.reach = Reach::Unchecked, false),
-        (|facts| facts.reach = Reach::Fails { brief: "403".to_owned() }, false),
+        (|facts| facts.check = CheckResult::Unchecked, false),
+        (|facts| facts.check = CheckResult::Fails { brief: "403".to_owned() }, false),
         (|facts| facts.is_frozen = true, false),
     ];
 

@@ -14,19 +14,20 @@ mod trial;
 
 use std::io;
 use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, Sender, bounded};
-use diagnostics::WitnessPlace;
+use diagnostics::{Trial, WitnessPlace};
 use engine::replica::{BucketAction, BucketAnswer, BucketRequest, Holder, Input, Replica};
 use log::debug;
 use protocol::pair::Witness;
-use s3::witness::{Access, Store};
+use s3::witness::Store;
 
-use self::check::{Checks, Reach};
+use self::check::{CheckResult, Checks};
 pub use self::closing::close_epochs;
 pub(super) use self::findings::PairFacts;
-pub(super) use self::trial::Taken;
-use self::trial::{Trials, Turn};
+pub(super) use self::trial::Acquired;
+use self::trial::{TrialLock, Trials};
 use crate::logging::lock;
 use crate::runtime::plumbing::errands::Errands;
 use crate::runtime::shared::process::Process;
@@ -37,20 +38,20 @@ const STORES_MAX: usize = 2;
 
 /// The state that these threads share with the others.
 pub(super) struct WitnessThreads {
-    access: Access,
+    process: Arc<Process>,
     /// The replica awaits only its newest request, so that one replaces any that has not been sent yet.
     requests: (Sender<BucketRequest>, Receiver<BucketRequest>),
     /// The most recently used one is last.
     stores: Mutex<Vec<(Witness, Arc<Store>)>>,
     pub(super) checks: Checks,
-    pub(super) trials: Trials,
-    pub(super) turn: Turn,
+    trials: Trials,
+    pub(super) trial_lock: TrialLock,
 }
 
-pub(super) fn spawn(process: &Arc<Process>, raft: Errands<Replica>) -> io::Result<()> {
-    let [of_requests, of_checks] = [process.clone(), process.clone()];
-    thread("witness", move || of_requests.witness.serve_requests(&of_requests, &raft))?;
-    thread("witness-check", move || check::run(&of_checks.witness, of_checks.config.id))
+pub(super) fn spawn(threads: &Arc<WitnessThreads>, raft: Errands<Replica>) -> io::Result<()> {
+    let [of_requests, of_checks] = [threads.clone(), threads.clone()];
+    thread("witness", move || of_requests.serve_requests(&raft))?;
+    thread("witness-check", move || check::run(&of_checks))
 }
 
 pub(super) fn place_of(witness: &Witness) -> WitnessPlace {
@@ -64,19 +65,24 @@ pub(super) fn describe(witness: Option<&Witness>) -> String {
     format!("the witness is {} at {} from now on, with the id {:016x}", place.location(), place.endpoint, place.id)
 }
 
+/// Whether `event` has happened, and less than `millis` ago.
+fn is_within(event: Option<Instant>, millis: u64) -> bool {
+    event.is_some_and(|at| at.elapsed() < Duration::from_millis(millis))
+}
+
 fn thread(name: &str, run: impl FnOnce() + Send + 'static) -> io::Result<()> {
     std::thread::Builder::new().name(name.to_owned()).spawn(run).map(drop)
 }
 
 impl WitnessThreads {
-    pub(super) fn new(access: Access) -> WitnessThreads {
+    pub(super) fn new(process: Arc<Process>) -> WitnessThreads {
         WitnessThreads {
-            access,
+            process,
             requests: bounded(1),
             stores: Mutex::default(),
             checks: Checks::new(),
             trials: Trials::default(),
-            turn: Turn::default(),
+            trial_lock: TrialLock::default(),
         }
     }
 
@@ -87,14 +93,25 @@ impl WitnessThreads {
         drop(sender.try_send(request));
     }
 
-    fn serve_requests(&self, process: &Process, raft: &Errands<Replica>) {
+    /// Returns the progress of the trial of this witness, which begins if it is not the latest.
+    pub(super) fn trial_progress(self: &Arc<Self>, witness: Witness) -> Trial {
+        trial::progress(self, witness)
+    }
+
+    fn serve_requests(&self, raft: &Errands<Replica>) {
         for BucketRequest { number, witness, action, lost } in &self.requests.1 {
-            // Without its record, a loss must stay visible in the bucket. The replica repeats the request (C-389).
-            if lost.is_some_and(|entry| !process.past_losses.record_time_alone(process, entry)) {
-                continue;
+            if let Some(entry) = lost {
+                let is_recorded = self.process.past_losses.record_time_alone(&self.process, entry);
+                // Without its record, a loss must stay visible in the bucket. The replica repeats the request (C-389).
+                if !is_recorded {
+                    continue;
+                }
             }
             let result = self.attempt(&witness, action);
-            self.checks.note_request(&witness, result.as_ref().err());
+            match &result {
+                Ok(_) => self.checks.note_answered_request(&witness),
+                Err(error) => self.checks.note_failed_request(&witness, error),
+            }
             let answer = result.unwrap_or_else(|error| {
                 debug!("a request to the witness has failed: {error}");
                 BucketAnswer::Failed
@@ -114,7 +131,7 @@ impl WitnessThreads {
         let mut stores = lock(&self.stores);
         let store = match stores.iter().position(|(known, _)| *known == place) {
             Some(position) => stores.remove(position).1,
-            None => Arc::new(Store::open(&place, &self.access)?),
+            None => Arc::new(Store::open(&place, &self.process.config.witness_access)?),
         };
         if stores.len() == STORES_MAX {
             stores.remove(0);

@@ -2,6 +2,7 @@
 //!
 //! The nodes talk to the bucket, with their own credentials. This command only gives them steps, and polls.
 
+use std::cmp::Reverse;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
@@ -10,6 +11,7 @@ use clap::Subcommand;
 use client::Client;
 use diagnostics::{Query, WitnessPlace, WitnessRefusal, WitnessReport, WitnessStep};
 use health::named;
+use protocol::Term;
 use protocol::pair::WITNESS_LEVEL;
 use protocol::reply::{Effect, Role};
 use serde_json::json;
@@ -49,39 +51,65 @@ pub enum WitnessVerb {
 }
 
 pub(crate) fn run(client: &mut Client, globals: &Globals, verb: &WitnessVerb) -> Result<ExitCode, Report> {
-    let address = choose(client, matches!(verb, WitnessVerb::Claim))?;
+    let address = if matches!(verb, WitnessVerb::Claim) { node_to_claim(client)? } else { likely_leader(client)? };
     let mut steps = Steps { source: Source { client, address }, globals };
     match verb {
         WitnessVerb::Set { location, s3_endpoint, region, dry_run } => {
-            let given =
-                |value: &Option<String>| value.as_deref().map(str::trim).filter(|it| !it.is_empty()).map(String::from);
-            let step =
-                WitnessStep::Locate { location: location.clone(), endpoint: given(s3_endpoint), region: given(region) };
-            steps.set(step, *dry_run)
+            let (endpoint, region) = (unless_blank(s3_endpoint.as_deref()), unless_blank(region.as_deref()));
+            steps.set(WitnessStep::Locate { location: location.clone(), endpoint, region }, *dry_run)
         }
         WitnessVerb::Remove => steps.remove(),
         WitnessVerb::Claim => steps.claim(),
     }
 }
 
-/// Chooses the leader. Without one, a claim goes to the only voter that answers, since it is about one data directory.
-fn choose(client: &mut Client, is_claim: bool) -> Result<String, Report> {
+/// An empty variable of the environment counts as unset.
+fn unless_blank(value: Option<&str>) -> Option<String> {
+    let value = value?.trim();
+    if value.is_empty() { None } else { Some(value.to_owned()) }
+}
+
+/// A node that has sent its status.
+struct Answering {
+    address: String,
+    id: u32,
+    is_leader: bool,
+    term: Term,
+}
+
+/// Returns at least one node. Leaders come first, and then the higher terms.
+fn answering_nodes(client: &mut Client) -> Result<Vec<Answering>, Report> {
+    let mut nodes = Vec::new();
+    for report in status::ask_all(client, "witness")? {
+        let Ok(status) = report.status else { continue };
+        let is_leader = status.role == Role::Leader;
+        nodes.push(Answering { address: report.address, id: status.id.0, is_leader, term: status.term });
+    }
+    nodes.sort_by_key(|node| Reverse((node.is_leader, node.term)));
+    Ok(nodes)
+}
+
+fn likely_leader(client: &mut Client) -> Result<String, Report> {
+    Ok(answering_nodes(client)?.remove(0).address)
+}
+
+/// Chooses the leader, which has nothing to claim. Without one, the operator's endpoints must name a single node that
+/// answers, since a claim is about one data directory.
+fn node_to_claim(client: &mut Client) -> Result<String, Report> {
     let given = client.pipeline().settings().endpoints.clone();
-    let reports = status::ask_all(client, "witness")?;
-    let mut answers = Vec::from_iter(reports.iter().filter_map(|it| Some((&it.address, it.status.as_ref().ok()?))));
-    answers.sort_by_key(|(_, status)| std::cmp::Reverse((status.role == Role::Leader, status.term)));
-    if is_claim && answers[0].1.role != Role::Leader {
-        answers.retain(|(address, _)| given.contains(address));
-        let mut nodes = Vec::from_iter(answers.iter().map(|(_, status)| status.id.0));
-        nodes.sort_unstable();
-        nodes.dedup();
-        if nodes.len() != 1 {
-            let what = format!("a claim is for one node, but {} answer", named(&nodes));
+    let mut nodes = answering_nodes(client)?;
+    if !nodes[0].is_leader {
+        nodes.retain(|node| given.contains(&node.address));
+        let mut ids = Vec::from_iter(nodes.iter().map(|node| node.id));
+        ids.sort_unstable();
+        ids.dedup();
+        if ids.len() != 1 {
+            let what = format!("a claim is for one node, but {} answer", named(&ids));
             let hint = "`raftkv status` shows which node waits for a claim: give only its address with --endpoints";
             return Err(Report::new("USAGE", exit_code::USAGE, what, hint));
         }
     }
-    Ok(answers[0].0.clone())
+    Ok(nodes.remove(0).address)
 }
 
 struct Steps<'c> {
@@ -91,10 +119,13 @@ struct Steps<'c> {
 
 impl Steps<'_> {
     fn set(&mut self, locate: WitnessStep, is_dry_run: bool) -> Result<ExitCode, Report> {
-        let before = self.carry_out(locate)?;
+        let before = self.query(locate)?;
         let place = before.located.clone().unwrap_or_default();
         let shown = text::printable(&format!("{} at {}", place.location(), place.endpoint)).to_string();
-        let voters = self.try_store(&place, &shown)?;
+        let mut progress = ProgressLine::every(POLL_INTERVAL);
+        let tested = self.test_store(&place, &shown, &mut progress);
+        progress.clear();
+        let voters = tested?;
         let raises_level = before.level < WITNESS_LEVEL;
         let mut object = json!({
             "ok": true,
@@ -104,68 +135,73 @@ impl Steps<'_> {
             "dry_run": is_dry_run,
             "raises_level": raises_level,
         });
-        let level = |verb| format!("the feature level {verb} {WITNESS_LEVEL} for good");
         if is_dry_run {
-            let passed = format!("{shown} has passed the test from {}; nothing was changed", named(&voters));
-            let lines = [Some(passed), raises_level.then(|| level("would rise to"))];
-            return output::show(self.globals, &paragraphs(lines), &object);
+            let mut lines = vec![format!("{shown} has passed the test from {}; nothing was changed", named(&voters))];
+            if raises_level {
+                lines.push(format!("the feature level would rise to {WITNESS_LEVEL} for good"));
+            }
+            return output::show(self.globals, &lines.join("\n"), &object);
         }
-        self.order(WitnessStep::Set(place.clone()))?;
+        accepted(self.request_change(WitnessStep::Set(place.clone()))?)?;
         let is_new = |witness: &WitnessPlace| witness.is_at(&place) && Some(witness) != before.witness.as_ref();
         self.await_change(|report| report.witness.as_ref().is_some_and(is_new))?;
         // The witness is set, so a failure to look at it must not become the command's result.
-        let is_ready = |report: &WitnessReport| readiness(report).is_ok();
-        let last = self.look_until(self.globals.timeout(), is_ready).unwrap_or_default();
-        let (Ok(state) | Err(state)) = readiness(&last);
-        object["fails_over"] = (last.voters.len() == 2 && is_ready(&last)).into();
-        let lines = [Some(format!("the witness is {shown}")), raises_level.then(|| level("has risen to")), Some(state)];
-        output::done(self.globals, &paragraphs(lines), &object)
+        let last = self.poll_until(self.globals.timeout(), |report| !awaits_failover(report)).unwrap_or_default();
+        object["fails_over"] = can_fail_over(&last).into();
+        let mut lines = vec![format!("the witness is {shown}")];
+        if raises_level {
+            lines.push(format!("the feature level has risen to {WITNESS_LEVEL} for good"));
+        }
+        lines.push(effect_of_witness(&last));
+        output::done(self.globals, &lines.join("\n"), &object)
     }
 
     /// Waits until all voters have passed their trials, and returns them.
-    fn try_store(&mut self, place: &WitnessPlace, shown: &str) -> Result<Vec<u32>, Report> {
-        let mut progress = ProgressLine::every(POLL_INTERVAL);
-        let mut all_answered = Instant::now();
-        let result = loop {
-            let report = match self.carry_out(WitnessStep::Try(place.clone())) {
-                Ok(report) if report.have_all_passed() => break Ok(report.voters),
-                Ok(report) => report,
-                Err(failed) => break Err(failed),
-            };
-            let trials = || report.nodes.values().filter_map(|state| state.trial.as_ref());
+    fn test_store(
+        &mut self,
+        place: &WitnessPlace,
+        shown: &str,
+        progress: &mut ProgressLine,
+    ) -> Result<Vec<u32>, Report> {
+        let mut all_answered_at = Instant::now();
+        loop {
+            let report = self.query(WitnessStep::Try(place.clone()))?;
+            if report.have_all_passed() {
+                return Ok(report.voters);
+            }
             if let Some((node, why)) = report.failure() {
                 let what = format!("node {node} cannot use {shown}: {why}");
                 let hint = "each node uses its own credentials; correct the cause, and run the command again";
-                break Err(Report::new("WITNESS_UNUSABLE", exit_code::PROBLEMS, what, hint));
+                return Err(Report::new("WITNESS_UNUSABLE", exit_code::PROBLEMS, what, hint));
             }
-            match report.missing.first() {
-                None => all_answered = Instant::now(),
-                Some(missing) if all_answered.elapsed() >= self.globals.timeout() => {
-                    let what = format!("node {} has not tested the bucket: {}", missing.node, missing.why);
-                    let hint = "every voter must answer; `raftkv status` shows which do";
-                    break Err(Report::new("UNREACHABLE", exit_code::NOT_APPLIED, what, hint));
-                }
-                Some(_) => {}
+            if report.missing.is_empty() {
+                all_answered_at = Instant::now();
+            } else if all_answered_at.elapsed() >= self.globals.timeout() {
+                let missing = &report.missing[0];
+                let what = format!("node {} has not tested the bucket: {}", missing.node, missing.why);
+                let hint = "every voter must answer; `raftkv status` shows which do";
+                return Err(Report::new("UNREACHABLE", exit_code::NOT_APPLIED, what, hint));
             }
+            let trials = || report.nodes.values().filter_map(|state| state.trial.as_ref());
             let done: u32 = trials().map(|trial| trial.races).sum();
             let planned: u32 = trials().map(|trial| trial.races_planned).sum();
             progress.update(|_| format!("testing conditional writes: {done} of {planned} races"));
             std::thread::sleep(POLL_INTERVAL);
-        };
-        progress.clear();
-        result
+        }
     }
 
     fn remove(&mut self) -> Result<ExitCode, Report> {
-        let before = self.ask_to_change(WitnessStep::Remove)?;
+        let before = self.request_change(WitnessStep::Remove)?;
         if before.refusal == Some(WitnessRefusal::NoWitness) {
             return output::show(self.globals, "the cluster has no witness", &json!({ "ok": true, "removed": false }));
         }
         accepted(before)?;
         let after = self.await_change(|report| report.witness.is_none())?;
-        let removed = "the witness is removed, and its objects may be deleted".to_owned();
-        let warning = (after.voters.len() == 2).then(|| "the loss of either node now stops the cluster".to_owned());
-        output::done(self.globals, &paragraphs([Some(removed), warning]), &json!({ "ok": true, "removed": true }))
+        let mut lines = vec!["the witness is removed, and its objects may be deleted"];
+        if after.voters.len() == 2 {
+            lines.push("the loss of either node now stops the cluster");
+        }
+        output::done(self.globals, &lines.join("\n"), &json!({ "ok": true, "removed": true }))
     }
 
     fn claim(&mut self) -> Result<ExitCode, Report> {
@@ -174,11 +210,12 @@ impl Steps<'_> {
         {
             output::note(self.globals, &format!("node {}: {}", status.id, status::waiting_log(log)));
         }
+        // A node that has just started refuses a claim until the witness has answered it.
         let deadline = Instant::now() + SETTLE_TIMEOUT;
-        let mut before = self.ask_to_change(WitnessStep::Claim)?;
+        let mut before = self.request_change(WitnessStep::Claim)?;
         while before.refusal == Some(WitnessRefusal::Unchecked) && Instant::now() < deadline {
             std::thread::sleep(POLL_INTERVAL);
-            before = self.ask_to_change(WitnessStep::Claim)?;
+            before = self.request_change(WitnessStep::Claim)?;
         }
         let result = |leader, is_claimed| json!({ "ok": true, "leader": leader, "claimed": is_claimed });
         if let (Some(WitnessRefusal::HasLeader), Some(leader)) = (before.refusal, before.leader) {
@@ -187,35 +224,33 @@ impl Steps<'_> {
         }
         let node = accepted(before)?.node;
         let has_ended = |report: &WitnessReport| report.leader.is_some() || report.has_lost;
-        let last = self.look_until(SETTLE_TIMEOUT, has_ended).map_err(as_unknown)?;
-        if let Some(leader) = last.leader {
-            let text = match last.voters.len() {
-                1 => {
-                    format!("node {leader} leads alone: new writes are on one disk until the other node has caught up")
-                }
-                _ => format!("node {leader} leads"),
-            };
-            return output::done(self.globals, &text, &result(leader, true));
-        }
+        let last = self.poll_until(SETTLE_TIMEOUT, has_ended).map_err(as_unknown)?;
+        let Some(leader) = last.leader else { return Err(self.failed_claim(node, &last)) };
+        let text = if last.voters.len() == 1 {
+            format!("node {leader} leads alone: new writes are on one disk until the other node has caught up")
+        } else {
+            format!("node {leader} leads")
+        };
+        output::done(self.globals, &text, &result(leader, true))
+    }
+
+    /// The error of a claim after which no node leads. It lists the node's problems.
+    fn failed_claim(&mut self, node: u32, last: &WitnessReport) -> Report {
         let status = self.source.client.status_of(&self.source.address).ok();
         let findings = status.iter().flat_map(health::Finding::reported).filter(|finding| !finding.kind.is_warning());
         let why = String::from_iter(findings.map(|finding| format!("; {}", finding.text)));
         let what = format!("node {node} does not lead{why}");
-        Err(match last.has_lost {
-            true => {
-                let hint = "start the other node; if it is lost for good, see `raftkv recover --help`";
-                Report::new("CLAIM_LOST", exit_code::CONFLICT, what, hint)
-            }
-            false => {
-                let hint = "the node keeps trying until it restarts; `raftkv status` shows what it waits for";
-                Report { effect: Effect::Unknown, ..Report::new("CLAIM_PENDING", exit_code::UNKNOWN, what, hint) }
-            }
-        })
+        if last.has_lost {
+            let hint = "start the other node; if it is lost for good, see `raftkv recover --help`";
+            return Report::new("CLAIM_LOST", exit_code::CONFLICT, what, hint);
+        }
+        let hint = "the node keeps trying until it restarts; `raftkv status` shows what it waits for";
+        Report { effect: Effect::Unknown, ..Report::new("CLAIM_PENDING", exit_code::UNKNOWN, what, hint) }
     }
 
     /// Waits for the end of a change that the leader has begun, and fails unless it `is_made`.
     fn await_change(&mut self, is_made: impl Fn(&WitnessReport) -> bool) -> Result<WitnessReport, Report> {
-        let last = self.look_until(SETTLE_TIMEOUT, |report| report.is_settled).map_err(as_unknown)?;
+        let last = self.poll_until(SETTLE_TIMEOUT, |report| report.is_settled).map_err(as_unknown)?;
         if last.is_settled && is_made(&last) {
             return Ok(last);
         }
@@ -223,18 +258,19 @@ impl Steps<'_> {
             "the leader has not completed the change, which needs every voter and, for a new witness, the bucket";
         let report = Report::new("NOT_CHANGED", exit_code::NOT_APPLIED, what, "`raftkv status` shows what has failed");
         // Another leader may still commit an entry that this node has appended.
-        Err(if last.is_settled && last.leader == Some(last.node) { report } else { as_unknown(report) })
+        let is_given_up = last.is_settled && last.leader == Some(last.node);
+        Err(if is_given_up { report } else { as_unknown(report) })
     }
 
     /// Returns the first report that `has_ended`, or else the last one.
-    fn look_until(
+    fn poll_until(
         &mut self,
-        patience: Duration,
+        timeout: Duration,
         has_ended: impl Fn(&WitnessReport) -> bool,
     ) -> Result<WitnessReport, Report> {
-        let deadline = Instant::now() + patience.max(self.globals.timeout());
+        let deadline = Instant::now() + timeout.max(self.globals.timeout());
         loop {
-            let report = self.carry_out(WitnessStep::Look)?;
+            let report = self.query(WitnessStep::Look)?;
             if has_ended(&report) || Instant::now() >= deadline {
                 return Ok(report);
             }
@@ -242,18 +278,30 @@ impl Steps<'_> {
         }
     }
 
-    /// Sends a step that changes nothing.
-    fn carry_out(&mut self, step: WitnessStep) -> Result<WitnessReport, Report> {
-        let hint = "`raftkv status` shows which nodes answer; then run the command again";
-        let harmless = |report: Report| match report.effect {
-            Effect::Unknown => Report { effect: Effect::None, exit: exit_code::NOT_APPLIED, ..report.with_hint(hint) },
-            _ => report,
-        };
-        self.ask(step).map_err(harmless).and_then(accepted)
+    /// Sends a step that changes nothing, so that a missing answer leaves no doubt. A refusal is an error.
+    fn query(&mut self, step: WitnessStep) -> Result<WitnessReport, Report> {
+        match self.send_to_leader(step) {
+            Ok(report) => accepted(report),
+            Err(failed) if failed.effect == Effect::Unknown => {
+                let hint = "`raftkv status` shows which nodes answer; then run the command again";
+                Err(Report { effect: Effect::None, exit: exit_code::NOT_APPLIED, ..failed.with_hint(hint) })
+            }
+            Err(failed) => Err(failed),
+        }
     }
 
-    /// Follows the leader, which may change during the test of a store.
-    fn ask(&mut self, step: WitnessStep) -> Result<WitnessReport, Report> {
+    /// Sends a step that begins a change, which may have happened even if the answer is missing. The caller must look
+    /// for a refusal in the report.
+    fn request_change(&mut self, step: WitnessStep) -> Result<WitnessReport, Report> {
+        self.send_to_leader(step).map_err(|report| match report.exit {
+            exit_code::NOT_APPLIED | exit_code::UNKNOWN | exit_code::LIMIT => as_unknown(report),
+            _ => report,
+        })
+    }
+
+    /// Sends a step to the chosen node. If it needs the leader, which may change during the test of a store, it is sent
+    /// again to the new one.
+    fn send_to_leader(&mut self, step: WitnessStep) -> Result<WitnessReport, Report> {
         let query = Query::Witness(step);
         let deadline = Instant::now() + self.globals.timeout();
         loop {
@@ -262,24 +310,13 @@ impl Steps<'_> {
                 return Ok(report);
             }
             std::thread::sleep(POLL_INTERVAL);
-            let asked = std::mem::replace(&mut self.source.address, choose(self.source.client, false)?);
-            // There is a leader, but this client has no access to it.
-            if asked == self.source.address && report.leader.is_some() && self.source.address.starts_with("unix:") {
+            let next = likely_leader(self.source.client)?;
+            // There is a leader, but this client has access only to the socket of a follower.
+            if next == self.source.address && next.starts_with("unix:") && report.leader.is_some() {
                 return Ok(report);
             }
+            self.source.address = next;
         }
-    }
-
-    fn order(&mut self, step: WitnessStep) -> Result<WitnessReport, Report> {
-        self.ask_to_change(step).and_then(accepted)
-    }
-
-    /// A step whose answer is missing may still have been carried out.
-    fn ask_to_change(&mut self, step: WitnessStep) -> Result<WitnessReport, Report> {
-        self.ask(step).map_err(|report| match report.exit {
-            exit_code::NOT_APPLIED | exit_code::UNKNOWN | exit_code::LIMIT => as_unknown(report),
-            _ => report,
-        })
     }
 }
 
@@ -288,21 +325,27 @@ fn as_unknown(report: Report) -> Report {
     Report { effect: Effect::Unknown, exit: exit_code::UNKNOWN, ..report.with_hint(hint) }
 }
 
-/// Says what the witness does for these voters. The text is an error while that is not all that it could do.
-fn readiness(report: &WitnessReport) -> Result<String, String> {
+/// Whether there are two voters, and each has confirmed that it could take over.
+fn can_fail_over(report: &WitnessReport) -> bool {
     let can_take_over = |voter| report.nodes.get(voter).is_some_and(|node| node.can_take_over);
-    match report.voters.len() {
-        1 => Ok("it takes effect when the cluster has a second voter".to_owned()),
-        2 if report.voters.iter().all(can_take_over) => {
-            Ok("both nodes reach the witness; 1 further failure is tolerated".to_owned())
-        }
-        0 | 2 => Err("the nodes have not confirmed yet that they could fail over: see `raftkv status`".to_owned()),
-        count => Ok(format!("it is not used while the cluster has {count} voters")),
-    }
+    report.voters.len() == 2 && report.voters.iter().all(can_take_over)
 }
 
-fn paragraphs(lines: impl IntoIterator<Item = Option<String>>) -> String {
-    Vec::from_iter(lines.into_iter().flatten()).join("\n")
+/// Whether that confirmation is still to come. A report without voters says nothing yet.
+fn awaits_failover(report: &WitnessReport) -> bool {
+    matches!(report.voters.len(), 0 | 2) && !can_fail_over(report)
+}
+
+/// Says what the witness does for these voters.
+fn effect_of_witness(report: &WitnessReport) -> String {
+    if awaits_failover(report) {
+        return "the nodes have not confirmed yet that they could fail over: see `raftkv status`".to_owned();
+    }
+    match report.voters.len() {
+        1 => "it takes effect when the cluster has a second voter".to_owned(),
+        2 => "both nodes reach the witness; 1 further failure is tolerated".to_owned(),
+        count => format!("it is not used while the cluster has {count} voters"),
+    }
 }
 
 /// Turns a report with a refusal into an error.

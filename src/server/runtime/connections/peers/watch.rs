@@ -6,7 +6,7 @@ use protocol::message::{Envelope, Message};
 use protocol::{Index, Round, Term};
 
 use super::silence::Silence;
-use crate::runtime::system;
+use crate::system;
 
 /// The latency sampler for one peer.
 pub(super) struct Watch {

@@ -5,6 +5,9 @@
 //! That looks just like a cluster across routed networks. So the node keeps a [`record`] of the interfaces by which it
 //! has reached members, and follows only the routes that leave by those.
 
+pub(super) mod lookup;
+mod record;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
@@ -16,8 +19,8 @@ use if_addrs::IfAddr;
 use ipnet::IpNet;
 use notation::quoted;
 
-use super::lookup::{Answer, look_up_members};
-use super::record::{self, Interface};
+use self::lookup::{Answer, look_up_members};
+use self::record::Interface;
 use crate::system;
 
 /// The port for a route that is looked up by its IP address alone. Nothing is sent there.

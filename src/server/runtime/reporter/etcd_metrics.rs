@@ -11,7 +11,7 @@ use protocol::reply::Role;
 use super::metrics::write_histogram;
 use crate::runtime::shared::process::Process;
 
-pub(in crate::runtime) fn text(process: &Process) -> String {
+pub(super) fn text(process: &Process) -> String {
     let mut text = String::new();
     for (name, kind, help, value) in of_node(process) {
         head(&mut text, name, kind, help);

@@ -10,21 +10,49 @@ use std::sync::{Arc, Mutex};
 
 use base::mailbox::Parking;
 use base::time::{Span, Time};
+use client::Address;
 
 use crate::limits::tls::{SOURCE_ANSWER_MS, SOURCE_LOOKUPS_MAX};
 use crate::logging::lock;
+use crate::net::port::Port;
+use crate::net::stream::{Remote, Stream};
+use crate::net::tls;
+use crate::runtime::shared::certificates::Certificates;
+use crate::runtime::shared::process::Process;
 use crate::system;
 
 /// The address of a caller, and the hosts that its certificate names.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::runtime) struct Source {
-    pub(in crate::runtime) address: IpAddr,
+pub(super) struct Source {
+    pub(super) address: IpAddr,
     /// IP addresses, DNS names and wildcards.
-    pub(in crate::runtime) hosts: Vec<String>,
+    pub(super) hosts: Vec<String>,
+}
+
+impl Source {
+    /// Returns the address and the certified hosts of an accepted caller, if its port compares the two (C-127).
+    pub(super) fn of(stream: &Stream, certificates: &Certificates, process: &Process) -> Option<Source> {
+        let credentials = certificates.credentials();
+        let is_checked = credentials.policy.restrictions.checked_sources.contains(&stream.port());
+        let certificate = stream.tls().filter(|_| is_checked)?.chain().first()?;
+        let Remote::At(remote) = stream.remote() else { return None };
+        let mut hosts = tls::hosts(certificate);
+        if stream.port() == Port::Peers && hosts.iter().any(|host| host.starts_with("*.")) {
+            // Go gets all names of an address, but the system resolver only one, which for a pod may be that of another
+            // service. The members' hosts that a wildcard covers stand in for the other names.
+            let recorded = process.published.members();
+            let listed = process.config.etcd.iter().flat_map(|own| &own.initial_cluster);
+            let listed = listed.flat_map(|member| &member.peer_urls).map(|url| &url.address);
+            let addresses = recorded.iter().map(|member| &member.peer_address).chain(listed);
+            let of_members = addresses.filter_map(|address| Address::parse(address).ok()).map(|address| address.host);
+            hosts.extend(of_members.filter(|host| credentials.admits_host(stream, host)).map(str::to_owned));
+        }
+        Some(Source { address: remote.ip(), hosts })
+    }
 }
 
 /// The lookups of one handshake thread.
-pub(in crate::runtime) struct Sources {
+pub(super) struct Sources {
     running: BTreeSet<Question>,
     /// The recent answers, each with the time at which it expires.
     answers: BTreeMap<Question, (Answer, Time)>,
@@ -45,13 +73,13 @@ enum Question {
 type Answer = Vec<(String, IpAddr)>;
 
 impl Sources {
-    pub(in crate::runtime) fn new(parking: Arc<Parking>) -> Sources {
+    pub(super) fn new(parking: Arc<Parking>) -> Sources {
         Sources { running: BTreeSet::new(), answers: BTreeMap::new(), arrived: Arc::default(), parking, resolve }
     }
 
     /// Returns whether the certificate covers the address, or `None` if that depends on a lookup. Call it again after
     /// [`Sources::receive`] has returned true.
-    pub(in crate::runtime) fn is_covered(&mut self, now: Time, source: &Source) -> Option<bool> {
+    pub(super) fn is_covered(&mut self, now: Time, source: &Source) -> Option<bool> {
         let is_address = |host: &String| host.parse::<IpAddr>().is_ok_and(|ip| ip.to_canonical() == source.address);
         if source.hosts.is_empty() || source.hosts.iter().any(is_address) {
             return Some(true);
@@ -75,12 +103,12 @@ impl Sources {
     }
 
     /// Whether [`Sources::receive`] has work. The handshake thread must check this before sleeping.
-    pub(in crate::runtime) fn has_answers(&self) -> bool {
+    pub(super) fn has_answers(&self) -> bool {
         !lock(&self.arrived).is_empty()
     }
 
     /// Takes the answers that have arrived. Returns true if there were any.
-    pub(in crate::runtime) fn receive(&mut self, now: Time) -> bool {
+    pub(super) fn receive(&mut self, now: Time) -> bool {
         let before = self.running.len();
         for (question, answer) in lock(&self.arrived).drain(..) {
             self.running.remove(&question);
@@ -150,7 +178,7 @@ mod tests {
     use std::time::{Duration, Instant};
 
     use super::*;
-    use crate::runtime::plumbing::threads::Place;
+    use crate::runtime::plumbing::threads::ThreadHandle;
 
     const CALLER: [u8; 4] = [192, 0, 2, 1];
 
@@ -172,7 +200,7 @@ mod tests {
 
     #[test]
     fn a_certificate_covers_an_address_by_itself_or_by_a_lookup_in_either_direction_c127() {
-        let mut sources = Sources { resolve: pretend, ..Sources::new(Place::in_park().parking) };
+        let mut sources = Sources { resolve: pretend, ..Sources::new(ThreadHandle::in_park().parking) };
         for (hosts, is_covered) in [("", true), ("dead.example ::ffff:192.0.2.1", true), ("192.0.2.2", false)] {
             assert_eq!(sources.is_covered(Time(0), &source(hosts)), Some(is_covered), "{hosts} needs no lookup");
         }

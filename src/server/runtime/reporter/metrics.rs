@@ -7,11 +7,13 @@ use base::metrics::{CoarseHistogram, Counter, Measure, Metrics, Unit};
 use base::time::{Span, Time};
 use protocol::reply::Build;
 
-use crate::runtime::shared::metrics_table::{Kind, TABLE, Value};
+use super::Reporter;
+use super::metrics_table::{Kind, TABLE, Value};
 use crate::runtime::shared::process::Process;
 use crate::system;
 
-pub(in crate::runtime) fn text(process: &Process, now: Time) -> String {
+pub(super) fn text(reporter: &Reporter, now: Time) -> String {
+    let process = &reporter.process;
     let mut page = Page { text: String::with_capacity(32 * 1024) };
     page.head("build_info", "gauge", "Always 1; the labels name version, commit and format versions.");
     let _ = writeln!(page.text, "raftkv_build_info{{{}}} 1", build_labels(&process.build));
@@ -21,7 +23,7 @@ pub(in crate::runtime) fn text(process: &Process, now: Time) -> String {
             Kind::Counter => (format!("{}_total", row.name), "counter"),
         };
         page.head(&name, kind, row.help);
-        match (row.read)(process, now) {
+        match (row.read)(reporter, now) {
             Value::Number(number) => page.value(&name, number),
             Value::Fraction(fraction) => page.value(&name, fraction),
             Value::ByTwo([first, second], values) => values.iter().for_each(|([one, other], number)| {

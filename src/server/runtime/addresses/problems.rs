@@ -18,7 +18,7 @@ pub(super) struct Listening {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Reach {
+pub(super) struct AddressProblems {
     /// Describes a port that has lost its address. The node is not ready then.
     pub(super) loss: Option<String>,
     /// Describes an advertised address that no longer leads to a listening socket.
@@ -40,7 +40,7 @@ pub(super) struct Advertised {
     was_served: bool,
 }
 
-impl Reach {
+impl AddressProblems {
     pub(super) fn problem(&self) -> Option<&str> {
         self.loss.as_deref().or(self.stray.as_deref()).or(self.obstacle.as_deref())
     }
@@ -56,7 +56,7 @@ impl Advertised {
     }
 
     /// `is_local` tells whether the machine has an address.
-    pub(super) fn judge(&mut self, all: &[Listening], is_local: impl Fn(SocketAddr) -> bool) -> Reach {
+    pub(super) fn judge(&mut self, all: &[Listening], is_local: impl Fn(SocketAddr) -> bool) -> AddressProblems {
         let of = |port| Vec::from_iter(all.iter().filter(|socket| socket.port == port));
         // A node serves without its pages for operators.
         let serving = [self.port, Port::Peers, Port::Etcd, Port::EtcdHttp, Port::Redis, Port::RedisCluster];
@@ -64,7 +64,7 @@ impl Advertised {
         let stray = self.stray(&for_clients, is_local);
         let has_obstacle = for_clients.iter().any(|socket| socket.obstacle.is_some());
         let is_confined = has_obstacle && !for_clients.iter().any(|socket| is_outside(&socket.address));
-        Reach {
+        AddressProblems {
             loss: serving.into_iter().find_map(|port| loss(&of(port))),
             is_unreachable: stray.is_some() || loss(&for_clients).is_some() || is_confined,
             stray,
@@ -124,7 +124,7 @@ mod tests {
     }
 
     /// Judges a node that listens at `port`, on a machine that has the addresses `local`.
-    fn judge(advertised: &mut Advertised, port: Port, [listening, local, named]: [&str; 3]) -> Reach {
+    fn judge(advertised: &mut Advertised, port: Port, [listening, local, named]: [&str; 3]) -> AddressProblems {
         let local = addresses(&format!("{local} loopback wildcard"));
         let is_local = |address: SocketAddr| local.iter().any(|own| own.ip() == address.ip());
         let socket = |address| Listening { port, address, is_lost: !is_local(address), obstacle: None };
@@ -150,7 +150,11 @@ mod tests {
             ("the listener is a wildcard", "1", ["wildcard", "2", "1"], true, true),
         ] {
             let mut advertised = Advertised::new("db:7400".to_owned(), Port::Clients);
-            assert_eq!(judge(&mut advertised, Port::Clients, [now[0], "1 2", at_start]), Reach::default(), "{case}");
+            assert_eq!(
+                judge(&mut advertised, Port::Clients, [now[0], "1 2", at_start]),
+                AddressProblems::default(),
+                "{case}"
+            );
             let reach = judge(&mut advertised, Port::Clients, now);
             assert_eq!((reach.loss.is_none(), !reach.is_unreachable), (is_ready, is_reachable), "{case}");
             assert_eq!(reach.problem().is_none(), is_ready && is_reachable, "{case}");

@@ -12,7 +12,7 @@ use crate::net::listen::is_outside;
 use crate::system::Signals;
 
 /// At least one address, or the reason why there is none.
-pub(super) type Answer = Result<Vec<SocketAddr>, String>;
+pub(in crate::runtime) type Answer = Result<Vec<SocketAddr>, String>;
 
 /// Resolves `host:port` to distinct addresses. An error may be temporary.
 pub fn look_up(address: &str) -> Answer {
@@ -35,7 +35,7 @@ pub fn look_up(address: &str) -> Answer {
 }
 
 /// Resolves the other members' addresses, by position. Those that get no timely answer may be left out.
-pub(super) fn look_up_members(addresses: &[String]) -> BTreeMap<usize, Answer> {
+pub(in crate::runtime) fn look_up_members(addresses: &[String]) -> BTreeMap<usize, Answer> {
     ask_each(addresses.iter().map(String::as_str), look_up, |answer| answer.iter().flatten().any(is_outside))
 }
 
