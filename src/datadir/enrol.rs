@@ -49,7 +49,7 @@ pub struct Flags {
 
 /// The node's place in its cluster, as far as it is known before the log is read.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Place {
+pub struct ClusterPlace {
     /// The node's id, its rank, or a placeholder.
     pub id: NodeId,
     /// The founders, or this node alone.
@@ -92,7 +92,7 @@ pub fn prepare(
     flags: &Flags,
     random: &mut dyn FnMut() -> io::Result<u64>,
     close: &dyn Fn(&Epochs) -> Closing,
-) -> Result<Place, StartError> {
+) -> Result<ClusterPlace, StartError> {
     // A server that started between two of these steps would have its writes replaced by a forced copy.
     let directory = DataDirectory::new(disk, dir).locked()?;
     let disk = directory.disk();
@@ -152,7 +152,12 @@ enum Found {
     Damage,
 }
 
-fn decide(flags: &Flags, stored: Option<Enrolment>, found: &Found, is_set_aside: bool) -> Result<Place, StartError> {
+fn decide(
+    flags: &Flags,
+    stored: Option<Enrolment>,
+    found: &Found,
+    is_set_aside: bool,
+) -> Result<ClusterPlace, StartError> {
     let meta = if let Found::Meta(meta) = found { Some(meta) } else { None };
     let has_cluster = meta.is_some_and(|meta| meta.identity.is_some());
     let has_had_data = has_cluster || is_set_aside || matches!(found, Found::Damage);
@@ -202,7 +207,7 @@ fn decide(flags: &Flags, stored: Option<Enrolment>, found: &Found, is_set_aside:
     if lacks_data && dials.is_empty() {
         dials.extend(record.members.iter().map(|(_, address)| address).filter(is_other).cloned());
     }
-    Ok(Place {
+    Ok(ClusterPlace {
         id,
         joins,
         members: founding.unwrap_or_else(|| vec![Member { id, peer_address: flags.own.clone(), ..Member::default() }]),

@@ -8,7 +8,7 @@
 mod activity;
 mod clients;
 mod control;
-mod fitness;
+mod doctor;
 mod freeze;
 mod json;
 mod keys;
@@ -27,7 +27,7 @@ use serde::{Deserialize, Serialize};
 pub use activity::{Activity, BusyClient, HotKey, Top};
 pub use clients::{ClientGroup, Clients};
 pub use control::{ClientId, Limit, NodeOrdered, Order, Ordered, Selection, Subject};
-pub use fitness::{Fitness, Machine, PeerDistance, Unsupported};
+pub use doctor::{DoctorFacts, Machine, PeerDistance, Unsupported};
 pub use freeze::{Freeze, FreezeStep, FrozenLeader, NodeFreeze};
 pub use json::{FromJson, ToJson};
 pub use keys::{Folder, KeyDetails, KeyEntry, KeyPage, ObjectText, Revision, RevisionList, Version};

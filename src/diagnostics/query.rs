@@ -29,8 +29,8 @@ pub enum Query {
     Leases { after: u64 },
     /// [`Locks`](crate::Locks).
     Locks,
-    /// [`Fitness`](crate::Fitness) of the answering node.
-    Fitness,
+    /// [`DoctorFacts`](crate::DoctorFacts) of the answering node.
+    DoctorFacts,
     /// [`Statuses`](crate::Statuses).
     Statuses,
     /// The ids of the stalled nodes, after each member has tested its disk.
@@ -223,7 +223,7 @@ impl FromStr for Query {
             "top" => Query::Top,
             "leases" => Query::Leases { after: given.number("after", 0)? },
             "locks" => Query::Locks,
-            "fitness" => Query::Fitness,
+            "fitness" => Query::DoctorFacts,
             "statuses" => Query::Statuses,
             "stalled" => Query::Stalled,
             "usage" if given.find("cursor").is_some() => Query::MoreUsage { cursor: given.number("cursor", 0)? },
@@ -271,7 +271,7 @@ impl fmt::Display for Query {
             Query::Top => f.write_str("top"),
             Query::Leases { after } => write!(f, "leases?after={after}"),
             Query::Locks => f.write_str("locks"),
-            Query::Fitness => f.write_str("fitness"),
+            Query::DoctorFacts => f.write_str("fitness"),
             Query::Statuses => f.write_str("statuses"),
             Query::Stalled => f.write_str("stalled"),
             Query::Usage { prefix, depth } => write!(f, "usage?prefix={}&depth={depth}", encoded(prefix)),
@@ -330,7 +330,7 @@ mod tests {
             Top,
             Slow,
             Locks,
-            Fitness,
+            DoctorFacts,
             NodeClients { each: false },
             NodeSlow,
             NodeActivity,

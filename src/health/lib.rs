@@ -21,7 +21,7 @@ pub use cluster::{
     judge, stale_archive, unreachable_counter,
 };
 pub use finding::{Finding, Kind, STALLED, named};
-pub use pair::{NO_LEADER_IN_PAIR, Pair, Side};
+pub use pair::{NO_LEADER_IN_PAIR, PairStatus, Side};
 pub use peers::{Peer, peer, peers_difference, unheeded_settings};
 pub use probe::{CANNOT_COMMIT, HEALTHY, NO_LEADER, NO_SPACE, Probe, Question, Vitals};
 pub use revocations::Revoked;

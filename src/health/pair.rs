@@ -27,7 +27,7 @@ pub struct Side {
 
 /// A cluster with a witness. It is a pair only while it has two voters, but keeps the witness with any number.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Pair {
+pub struct PairStatus {
     /// The witness as a user writes it. This is untrusted text.
     pub location: String,
     pub voters: usize,
@@ -60,15 +60,15 @@ impl Side {
     }
 }
 
-impl Pair {
+impl PairStatus {
     /// Returns `None` unless the leader, or else the node with the newest log, knows a witness.
-    pub fn of(nodes: &[Node]) -> Option<Pair> {
+    pub fn of(nodes: &[Node]) -> Option<PairStatus> {
         let members = nodes.iter().filter(|node| node.has_cluster()).filter_map(|node| node.status.as_ref());
         let newest = members.max_by_key(|status| (status.role == Role::Leader, status.term, status.durable_index))?;
         let location = Side::of(newest)?.location;
         let voters = voters_of(newest).len();
         let fails_over = voters == 2 && Voters::listed_by(newest, nodes).failures_tolerated() == Some(1);
-        Some(Pair { location, voters, fails_over })
+        Some(PairStatus { location, voters, fails_over })
     }
 
     /// The line for a report about the cluster. The findings say why a pair does not fail over.
@@ -102,7 +102,7 @@ pub(crate) fn waits(statuses: &[&NodeStatus]) -> Vec<Finding> {
 
 /// Keeps a pair from looking well while its members disagree, as they do until both have stored a change.
 pub(crate) fn unconfirmed(nodes: &[Node], known: &[Finding]) -> Option<Finding> {
-    let is_in_doubt = Pair::of(nodes).is_some_and(|pair| pair.voters == 2 && !pair.fails_over);
+    let is_in_doubt = PairStatus::of(nodes).is_some_and(|pair| pair.voters == 2 && !pair.fails_over);
     let is_explained = known.iter().any(|finding| !finding.kind.is_warning());
     let text = "the nodes have not both confirmed that they could take over";
     (is_in_doubt && !is_explained).then(|| Finding::new(Kind::NoFailover, text))
@@ -138,7 +138,7 @@ mod tests {
         let judged = |change: fn(&mut NodeStatus), epoch| {
             let mut nodes = [node(0, Role::Leader, Some(4)), node(1, Role::Follower, epoch)];
             change(status(&mut nodes[1]));
-            (Pair::of(&nodes).expect("a witness").fails_over, judge(&nodes).is_empty())
+            (PairStatus::of(&nodes).expect("a witness").fails_over, judge(&nodes).is_empty())
         };
         assert_eq!(judged(|_| {}, Some(4)), (true, true));
         assert_eq!([None, Some(3)].map(|epoch| judged(|_| {}, epoch)), [(false, false); 2]);

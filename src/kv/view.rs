@@ -47,10 +47,10 @@ pub(super) fn snapshot_slot(view: ViewId) -> Option<usize> {
 
 /// The open views, as other threads see them. A view is stored at index `serial % VIEWS`. No serial number is used twice.
 pub(super) struct ViewTable {
-    places: [Place; VIEWS],
+    places: [ViewRecord; VIEWS],
 }
 
-struct Place {
+struct ViewRecord {
     /// The serial number of the open view, or 0 if the view is closed.
     serial: AtomicU64,
     boot: AtomicU64,
@@ -59,11 +59,11 @@ struct Place {
 
 impl ViewTable {
     pub(super) fn new() -> Self {
-        let place = |_| Place { serial: AtomicU64::new(0), boot: AtomicU64::new(0), revision: AtomicU64::new(0) };
+        let place = |_| ViewRecord { serial: AtomicU64::new(0), boot: AtomicU64::new(0), revision: AtomicU64::new(0) };
         Self { places: std::array::from_fn(place) }
     }
 
-    fn place(&self, serial: u64) -> &Place {
+    fn place(&self, serial: u64) -> &ViewRecord {
         &self.places[(serial % VIEWS as u64) as usize]
     }
 

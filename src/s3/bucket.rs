@@ -13,7 +13,7 @@ use crate::error::{Kind, quoted};
 use crate::host::context;
 use crate::http::{Http, text_of};
 use crate::login::{InstanceRole, Login};
-use crate::place::{CHECKSUM_HEADER, Call, Place, checksum, split};
+use crate::place::{BucketAddress, CHECKSUM_HEADER, Call, checksum, split};
 use crate::profile::Profile;
 use crate::replies::{Item, Refusal, Reply};
 use crate::retry::{Backoff, Failure};
@@ -30,7 +30,7 @@ pub const RETRY_TIME: Duration = Duration::from_secs(60);
 pub struct Bucket {
     http: Http,
     login: Arc<Login>,
-    place: Arc<Place>,
+    place: Arc<BucketAddress>,
     /// A bucket with object lock demands checksums, so they are sent until a store refuses one.
     sends_checksums: Arc<AtomicBool>,
     retry_time: Duration,
@@ -66,7 +66,7 @@ impl Bucket {
     pub fn open(location: &str, role: InstanceRole, retry_time: Duration) -> Result<Bucket, Error> {
         let (bucket, prefix) = split(location)?;
         let profile = Profile::load(context())?;
-        let place = Place::new(profile.bucket_url(bucket), &profile.region(), &prefix)?;
+        let place = BucketAddress::new(profile.bucket_url(bucket), &profile.region(), &prefix)?;
         let http = Http::new(&profile, place.has_tls)?;
         Ok(Bucket {
             login: Arc::new(Login::new(http.clone(), role)),

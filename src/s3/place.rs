@@ -16,7 +16,7 @@ use crate::retry::Failure;
 pub(crate) const CHECKSUM_HEADER: &str = "x-amz-checksum-sha256";
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
-pub(crate) struct Place {
+pub(crate) struct BucketAddress {
     /// The URL of the bucket, without a final slash.
     url: String,
     pub(crate) host: String,
@@ -38,15 +38,15 @@ pub(crate) struct Call<'a> {
     pub(crate) body: &'a [u8],
 }
 
-impl Place {
-    pub(crate) fn new(bucket_url: String, region: &str, prefix: &str) -> Result<Place, Error> {
+impl BucketAddress {
+    pub(crate) fn new(bucket_url: String, region: &str, prefix: &str) -> Result<BucketAddress, Error> {
         if !is_name(region) {
             return Err(Error::usage(format!("`{}` is not a region", region.escape_debug())));
         }
         // The message does not quote the URL, which may have a password.
         let invalid = || Error::usage("the endpoint of S3 is not http://HOST:PORT or https://HOST:PORT");
         let uri = plain_url(&bucket_url).ok_or_else(invalid)?;
-        Ok(Place {
+        Ok(BucketAddress {
             url: bucket_url,
             host: uri.authority().map(ToString::to_string).unwrap_or_default(),
             has_tls: uri.scheme_str() == Some("https"),

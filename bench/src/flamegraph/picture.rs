@@ -3,7 +3,7 @@
 
 use std::fmt::Write as _;
 
-use super::stacks::{Node, Place, Stacks};
+use super::stacks::{CodeOrigin, Node, Stacks};
 use crate::report::html::escaped;
 
 const WIDTH: f64 = 1200.0;
@@ -64,12 +64,12 @@ fn put(out: &mut String, name: &str, node: &Node, at: Box) {
         "<g class=\"{}\" data-x=\"{left:.6}\" data-w=\"{share:.6}\"><title>{} ({} samples, {:.2} %)</title>\
          <rect x=\"{x:.2}\" y=\"{y:.1}\" width=\"{width:.2}\" height=\"{:.1}\" fill=\"{}\" rx=\"2\"/>\
          <text x=\"{:.2}\" y=\"{:.1}\">{}</text></g>",
-        class(node.place),
+        class(node.origin),
         escaped(name),
         node.samples,
         share * 100.0,
         ROW - 1.0,
-        colour(name, node.place),
+        colour(name, node.origin),
         x + 3.0,
         y + 12.5,
         escaped(&shown),
@@ -90,23 +90,23 @@ fn short(name: &str) -> &str {
     starts.get(1).map_or(name, |start| &name[*start..])
 }
 
-fn class(place: Place) -> &'static str {
-    match place {
-        Place::Thread => "thread",
-        Place::Ours => "ours",
-        Place::Library => "library",
-        Place::Kernel => "kernel",
+fn class(origin: CodeOrigin) -> &'static str {
+    match origin {
+        CodeOrigin::Thread => "thread",
+        CodeOrigin::Ours => "ours",
+        CodeOrigin::Library => "library",
+        CodeOrigin::Kernel => "kernel",
     }
 }
 
 /// Picks a colour: red for raftkv, yellow for libraries, blue for the kernel. The shade is a hash of the name.
-fn colour(name: &str, place: Place) -> String {
+fn colour(name: &str, origin: CodeOrigin) -> String {
     let hash = name.bytes().fold(0_u32, |hash, byte| hash.wrapping_mul(31).wrapping_add(u32::from(byte)));
-    let (hue, spread, saturation, light) = match place {
-        Place::Thread => (0, 1, 0, 78),
-        Place::Ours => (8, 24, 82, 66),
-        Place::Library => (42, 14, 75, 70),
-        Place::Kernel => (205, 20, 52, 72),
+    let (hue, spread, saturation, light) = match origin {
+        CodeOrigin::Thread => (0, 1, 0, 78),
+        CodeOrigin::Ours => (8, 24, 82, 66),
+        CodeOrigin::Library => (42, 14, 75, 70),
+        CodeOrigin::Kernel => (205, 20, 52, 72),
     };
     format!("hsl({} {saturation}% {}%)", hue + hash % spread, light + (hash >> 8) % 7)
 }

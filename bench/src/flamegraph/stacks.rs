@@ -18,12 +18,12 @@ pub(super) struct Node {
     /// The number of samples in this function and its callees.
     pub(super) samples: u64,
     pub(super) callees: BTreeMap<String, Node>,
-    pub(super) place: Place,
+    pub(super) origin: CodeOrigin,
 }
 
 /// The origin of a function's code.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Place {
+pub(super) enum CodeOrigin {
     /// A thread name, not a function.
     #[default]
     Thread,
@@ -44,7 +44,7 @@ impl Stacks {
             let Some(thread) = lines.next() else { continue };
             // The last word is the thread's id.
             let name = thread.trim().rsplit_once(char::is_whitespace).map_or(thread, |(name, _)| name.trim());
-            let frames: Vec<(String, Place)> =
+            let frames: Vec<(String, CodeOrigin)> =
                 lines.filter_map(frame).take_while(|(name, _)| !name.contains(THREAD_START)).collect();
             stacks.add(name, frames.into_iter().rev());
         }
@@ -56,13 +56,13 @@ impl Stacks {
     }
 
     /// Adds one sample. `frames` starts with the outermost frame.
-    fn add(&mut self, thread: &str, frames: impl Iterator<Item = (String, Place)>) {
+    fn add(&mut self, thread: &str, frames: impl Iterator<Item = (String, CodeOrigin)>) {
         self.root.samples += 1;
         let mut node = &mut self.root;
-        for (name, place) in std::iter::once((thread.to_owned(), Place::Thread)).chain(frames) {
+        for (name, origin) in std::iter::once((thread.to_owned(), CodeOrigin::Thread)).chain(frames) {
             node = node.callees.entry(name).or_default();
             node.samples += 1;
-            node.place = place;
+            node.origin = origin;
         }
     }
 }
@@ -75,19 +75,19 @@ impl Node {
 }
 
 /// Parses a line such as `  55d0c0ffee name of a function (/path/of/the/program)`.
-fn frame(line: &str) -> Option<(String, Place)> {
+fn frame(line: &str) -> Option<(String, CodeOrigin)> {
     let (_, rest) = line.trim().split_once(' ')?;
     let (symbol, object) = rest.rsplit_once(" (").unwrap_or((rest, ""));
     let name = readable(symbol.trim());
     let is_kernel = object.starts_with("[kernel") || object.starts_with("[guest.kernel") || object.starts_with("[vdso");
     // The names of all our crates start with "raftkv".
     let is_ours = name.contains("raftkv");
-    let place = match (is_kernel, is_ours) {
-        (true, _) => Place::Kernel,
-        (_, true) => Place::Ours,
-        _ => Place::Library,
+    let origin = match (is_kernel, is_ours) {
+        (true, _) => CodeOrigin::Kernel,
+        (_, true) => CodeOrigin::Ours,
+        _ => CodeOrigin::Library,
     };
-    Some((name, place))
+    Some((name, origin))
 }
 
 /// Demangles a Rust symbol if necessary and removes its hash suffix.
@@ -141,9 +141,9 @@ wal  78 \n\t    7f09 [unknown] (/lib/libc.so.6)\n";
             stacks.root.callees.iter().map(|(name, node)| (name.as_str(), node.samples)).collect();
         assert_eq!(threads, [("raft-0 with blanks", 2), ("wal", 1)]);
         let main = &stacks.root.callees["raft-0 with blanks"].callees["main"];
-        assert_eq!((main.samples, main.place), (2, Place::Library));
-        assert_eq!(main.callees["raftkv::raft::step"].place, Place::Ours);
-        assert_eq!(main.callees["raftkv::send"].callees["tcp_sendmsg"].place, Place::Kernel);
+        assert_eq!((main.samples, main.origin), (2, CodeOrigin::Library));
+        assert_eq!(main.callees["raftkv::raft::step"].origin, CodeOrigin::Ours);
+        assert_eq!(main.callees["raftkv::send"].callees["tcp_sendmsg"].origin, CodeOrigin::Kernel);
     }
 
     #[test]

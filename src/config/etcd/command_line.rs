@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use super::given::{Given, Place};
+use super::given::{Given, MemberHost};
 use super::{EtcdArgs, HTTP_URLS, Translation, access, member, tls, translate};
 use crate::ConfigError;
 
@@ -33,7 +33,7 @@ pub struct CommandLine {
 impl CommandLine {
     /// `words` are the arguments after the program's name.
     pub fn judge(words: &[String]) -> CommandLine {
-        let args = EtcdArgs::without_variables(words.iter().map(Into::into).collect()).at(Place::OtherHost);
+        let args = EtcdArgs::without_variables(words.iter().map(Into::into).collect()).at(MemberHost::OtherHost);
         CommandLine { flags: args.names(), ..CommandLine::findings(&args) }
     }
 

@@ -22,12 +22,12 @@ pub struct EtcdArgs {
     /// The arguments after the program's name.
     pub(super) words: Vec<OsString>,
     pub(super) variables: Vec<(OsString, OsString)>,
-    pub(super) place: Place,
+    pub(super) host: MemberHost,
 }
 
 /// Says where and when the member runs whose flags are read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Place {
+pub(crate) enum MemberHost {
     /// The member is this process, or would be started like it.
     #[default]
     Here,
@@ -56,7 +56,7 @@ pub(super) struct Given {
     pub(super) ignored: Vec<String>,
     pub(super) warnings: Vec<String>,
     pub(super) has_file: bool,
-    pub(super) place: Place,
+    pub(super) host: MemberHost,
     /// The messages about the flags that cannot be honoured, which are reported together.
     pub(super) refused: Vec<String>,
     /// The flags that are refused unless the directory has data, each with its remedy.
@@ -71,15 +71,15 @@ impl EtcdArgs {
 
     pub(crate) fn with_variables(words: Vec<OsString>, all: impl Iterator<Item = (OsString, OsString)>) -> EtcdArgs {
         let is_etcds = |(name, _): &(OsString, OsString)| name.as_encoded_bytes().starts_with(PREFIX.as_bytes());
-        EtcdArgs { words, variables: all.filter(is_etcds).collect(), place: Place::Here }
+        EtcdArgs { words, variables: all.filter(is_etcds).collect(), host: MemberHost::Here }
     }
 
     pub fn without_variables(words: Vec<OsString>) -> EtcdArgs {
         EtcdArgs { words, ..EtcdArgs::default() }
     }
 
-    pub(crate) fn at(self, place: Place) -> EtcdArgs {
-        EtcdArgs { place, ..self }
+    pub(crate) fn at(self, host: MemberHost) -> EtcdArgs {
+        EtcdArgs { host, ..self }
     }
 
     /// Returns true if the command line has this switch, such as `version`.
@@ -154,7 +154,7 @@ impl Given {
     /// Reads the flags of a server. [`Given::refused`] may have entries.
     pub(super) fn read(args: &EtcdArgs) -> Result<Given, ConfigError> {
         let mut given = Given::collect(args)?;
-        if args.place != Place::Here {
+        if args.host != MemberHost::Here {
             return Ok(given.beside_data(true));
         }
         given.follow_data();
@@ -167,7 +167,7 @@ impl Given {
         let mut flags = args.flags()?;
         let variables = args.variables()?;
         let file = args.file()?;
-        let mut given = Given { has_file: file.is_some(), place: args.place, ..Given::default() };
+        let mut given = Given { has_file: file.is_some(), host: args.host, ..Given::default() };
         if let Some(file) = file {
             let replaced = flags.into_iter().chain(variables).filter(|(name, _)| name != "config-file");
             given.ignored.extend(replaced.map(|(_, value)| value.source));

@@ -14,7 +14,7 @@ use notation::Peers;
 use protocol::roster;
 use raftkv::runtime::{EtcdMember, InitialMember, Url, look_up};
 
-use super::given::{EtcdArgs, Given, Place, Value};
+use super::given::{EtcdArgs, Given, MemberHost, Value};
 use super::go;
 use crate::machine::is_local;
 use crate::value::Id;
@@ -74,7 +74,7 @@ pub(super) fn read(given: &Given) -> Result<EtcdMember, ConfigError> {
         forces_new_cluster: given.is_on("force-new-cluster")?,
         learners_max: usize::try_from(learners_max).unwrap_or(usize::MAX),
     };
-    if given.place != Place::OtherHost {
+    if given.host != MemberHost::OtherHost {
         find_urls(given, &mut member)?;
     }
     if member.description(name).encoded_len() > DESCRIPTION_BYTES_MAX {

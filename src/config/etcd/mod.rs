@@ -35,7 +35,7 @@ use super::{ConfigError, Settings};
 pub use command_line::CommandLine;
 pub use given::EtcdArgs;
 use given::{Given, Value};
-pub(super) use given::{Place, are_flags, is_variable};
+pub(super) use given::{MemberHost, are_flags, is_variable};
 pub use member::founder;
 use raftkv::net::tls::{KeyPair, Restrictions};
 use raftkv::runtime::{EtcdMember, Url, Written};
@@ -126,7 +126,7 @@ pub(super) fn merge(mut typed: MergedSettings, args: &EtcdArgs) -> Result<Merged
     let given = Given::read(args)?;
     let Translation { settings, mut own, sources, warnings, mut ignored, refusals, .. } =
         translate(&given).map_err(together)?;
-    if !refusals.is_empty() && args.place != Place::ThisHost {
+    if !refusals.is_empty() && args.host != MemberHost::ThisHost {
         return Err(together(refusals));
     }
     typed.refusals = refusals.iter().map(ConfigError::to_string).collect();

@@ -20,7 +20,7 @@ fn load_with(line: &str, settings: Settings) -> Result<Config, ConfigError> {
     let flags = EtcdArgs {
         words: words.into_iter().map(Into::into).collect(),
         variables: variables.map(|(name, value)| (name.into(), value.into())).collect(),
-        place: Place::Here,
+        host: MemberHost::Here,
     };
     let mut args = ServeArgs::new(None, settings, Settings::keys(), Vec::new());
     args.etcd = Some(flags);

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use notation::Notation as _;
 use rustls::CipherSuite;
 
-use super::given::{Given, Place, Value};
+use super::given::{Given, MemberHost, Value};
 use super::{Translation, go};
 use crate::open_access::UNUSED_TLS;
 use crate::tls::{ClientCerts, TlsUserNames, TlsVersion};
@@ -103,7 +103,7 @@ impl Translation<'_> {
         if !own.is_https {
             self.unused(&OF_PEERS, requires_certs.then_some("peer-client-cert-auth"), "peer");
             let never_dials_tls = given.get("peer-cert-file").is_none() && listed.clone().all(|url| !url.is_https);
-            if never_dials_tls || given.place == Place::OtherHost {
+            if never_dials_tls || given.host == MemberHost::OtherHost {
                 return Ok(());
             }
             // The files serve only to dial members that have TLS already, so their faults do not prevent the start.

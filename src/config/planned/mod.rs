@@ -11,7 +11,7 @@ use base::limits::memory::{Budgets, Shape, default_io_threads};
 use datadir::restore::etcd::NodeLimits;
 use notation::{decode, read_at_most, set_variable_of};
 
-use crate::etcd::Place;
+use crate::etcd::MemberHost;
 use crate::source::{MergedSettings, variable};
 use crate::{ConfigError, EtcdArgs, ServeArgs, Settings, check, preflight, quota};
 
@@ -138,7 +138,7 @@ pub fn node_limits(file: Option<&Path>) -> Result<NodeLimits, ConfigError> {
 fn merged(file: Option<&Path>, etcd: Option<EtcdArgs>) -> Result<MergedSettings, ConfigError> {
     let mut args = ServeArgs::of_variables(&[])?;
     args.config = file.map(Path::to_owned).or(args.config);
-    args.etcd = etcd.map(|etcd| etcd.at(Place::ThisHost));
+    args.etcd = etcd.map(|etcd| etcd.at(MemberHost::ThisHost));
     MergedSettings::read(args)
 }
 

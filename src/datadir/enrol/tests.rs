@@ -39,7 +39,7 @@ fn flags(initial_cluster: &str) -> Flags {
     }
 }
 
-fn start(files: &VirtualDisk, flags: &Flags) -> Result<Place, StartError> {
+fn start(files: &VirtualDisk, flags: &Flags) -> Result<ClusterPlace, StartError> {
     let mut random = SplitMix64::new(files.operations());
     prepare(&Disk::virtual_(files.clone()), dir(), flags, &mut || Ok(random.draw()), &no_witness)
 }

@@ -15,7 +15,7 @@ use super::survivor::Survivor;
 
 /// The pairing in the newest configuration of the chosen directory.
 #[derive(Debug)]
-pub(super) struct Pair {
+pub(super) struct StoredPairing {
     /// That directory, as a word for the shell.
     dir: String,
     witness: Witness,
@@ -27,15 +27,15 @@ pub(super) struct Pair {
     pub(super) returning: Option<NodeId>,
 }
 
-impl Pair {
+impl StoredPairing {
     /// Returns `None` if the cluster has no witness. `accepted` has the directories that no other one would refuse.
-    pub(super) fn of<'a>(best: &Survivor, mut accepted: impl Iterator<Item = &'a Survivor>) -> Option<Pair> {
+    pub(super) fn of<'a>(best: &Survivor, mut accepted: impl Iterator<Item = &'a Survivor>) -> Option<StoredPairing> {
         let configuration = best.changed()?;
         let pairing = &configuration.pairing;
         let demoted = pairing.demoted.and_then(|node| configuration.member(node));
         let returning = demoted.filter(|member| accepted.any(|one| one.is(member) && one.last_at_start().is_some()));
         let sole_voter = configuration.voters.first().filter(|_| configuration.voters.len() == 1);
-        Some(Pair {
+        Some(StoredPairing {
             dir: quoted(&best.dir.display().to_string()),
             witness: pairing.witness.clone()?,
             epoch: pairing.epoch,

@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 
 use super::RecoverError;
 use super::forks::{self, Branch, Comparison};
-use super::pair::Pair;
+use super::pair::StoredPairing;
 use super::restart::{Restart, Voter, sorted_ids};
 use super::survivor::Survivor;
 use super::uncertain::Uncertain;
@@ -41,7 +41,7 @@ pub struct Plan {
     restart: Option<Restart>,
     /// The chosen directory is that of the only voter, so no other node can have had further writes.
     is_of_sole_voter: bool,
-    pair: Option<Pair>,
+    pair: Option<StoredPairing>,
 }
 
 /// The findings for one directory.
@@ -119,7 +119,7 @@ pub(super) fn plan_on(disk: &Disk, dirs: &[PathBuf]) -> Result<Plan, RecoverErro
         restart: Restart::find(best, present).filter(|_| comparison.branches.is_empty()),
         comparison,
         is_of_sole_voter: voters.iter().all(|voter| best.is(voter)),
-        pair: Pair::of(best, survivors.iter().filter(|one| refuser(one).is_none())),
+        pair: StoredPairing::of(best, survivors.iter().filter(|one| refuser(one).is_none())),
     })
 }
 
@@ -200,7 +200,7 @@ impl Plan {
             "present": ids(&self.present),
             "is_majority": self.is_majority(),
             "start": self.restart.as_ref().map(restart),
-            "witness": self.pair.as_ref().map(Pair::json),
+            "witness": self.pair.as_ref().map(StoredPairing::json),
             "claim": self.claimant().map(|node| node.0),
             "forks": self.comparison.branches.iter().map(branch).collect::<Vec<_>>(),
             "discarded": self.comparison.discarded.iter().map(branch).collect::<Vec<_>>(),

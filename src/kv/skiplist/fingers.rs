@@ -79,7 +79,7 @@ struct Chunk {
 struct Owned(NonNull<Chunk>);
 
 /// The position where a finger is, or would be inserted.
-struct Place {
+struct FingerPosition {
     chunk: usize,
     at: usize,
 }
@@ -87,7 +87,7 @@ struct Place {
 impl Fingers {
     /// Returns the last tall node before the wanted key, or the head if there is none. `head` guarantees that no linked node is freed during `'a`.
     pub(super) fn before<'a>(&self, head: NodeRef<'a>, wanted: &Wanted<'_>) -> NodeRef<'a> {
-        let Place { chunk, at } = self.place(wanted);
+        let FingerPosition { chunk, at } = self.place(wanted);
         if at == 0 {
             return head; // the key precedes the first chunk, or there are no chunks
         }
@@ -137,7 +137,7 @@ impl Fingers {
             self.chunks[place.chunk].split_off(kept, &mut rest);
             self.insert_chunk(place.chunk + 1, rest);
             if place.at > kept || is_last {
-                place = Place { chunk: place.chunk + 1, at: place.at - kept };
+                place = FingerPosition { chunk: place.chunk + 1, at: place.at - kept };
             }
         }
         self.chunks[place.chunk].insert(place.at, wanted.prefix(), node);
@@ -153,7 +153,7 @@ impl Fingers {
         }
         let mut place = self.place(&Wanted::new(node.key()));
         if self.chunks[place.chunk].len == place.at {
-            place = Place { chunk: place.chunk + 1, at: 0 };
+            place = FingerPosition { chunk: place.chunk + 1, at: 0 };
         }
         let chunk = &mut self.chunks[place.chunk];
         assert!(chunk.nodes[place.at] == node.pointer(), "each tall node has a finger");
@@ -281,7 +281,7 @@ impl Fingers {
     ) {
         assert!(levels > FINGER_HEIGHT, "lower levels are walked");
         let mut level = FINGER_HEIGHT;
-        let Place { chunk, at } = self.place(wanted);
+        let FingerPosition { chunk, at } = self.place(wanted);
         let before = self.chunks.iter().take(chunk + 1).enumerate().rev();
         for (number, fingers) in before {
             let end = if number == chunk { at } else { fingers.len };
@@ -300,14 +300,14 @@ impl Fingers {
     }
 
     /// Returns the position just after the last finger that precedes the wanted key. Only in the first chunk can this be index 0.
-    fn place(&self, wanted: &Wanted<'_>) -> Place {
+    fn place(&self, wanted: &Wanted<'_>) -> FingerPosition {
         let chunks = self.count_chunks_before(wanted);
         let chunk = chunks.saturating_sub(1);
         let at = match chunks {
             0 => 0,
             _ => self.chunks[chunk].count_before(wanted, &self.guesses[1]),
         };
-        Place { chunk, at }
+        FingerPosition { chunk, at }
     }
 
     /// Counts the chunks whose first key is before the wanted key.

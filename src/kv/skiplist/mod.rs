@@ -141,7 +141,7 @@ struct SearchPath {
 }
 
 /// The position where a key is, or would be inserted.
-struct Place<'a> {
+struct KeyPosition<'a> {
     /// The last node before the key on each of the lowest levels. Meaningful only if the key has no node.
     before: [NodeRef<'a>; FINGER_HEIGHT],
     node: Option<NodeRef<'a>>,
@@ -366,7 +366,7 @@ impl Writer {
         let head = unsafe { self.list().head() };
         let wanted = Wanted::new(key);
         let key = digest::of_bytes(key);
-        let Place { before, node } = self.place_to_change(head, Tag::of(key), &wanted);
+        let KeyPosition { before, node } = self.place_to_change(head, Tag::of(key), &wanted);
         let value = node.and_then(NodeRef::current);
         let (result, write) = decide(value.map(VersionRef::found));
         if let Some(write) = write {
@@ -466,9 +466,9 @@ impl Writer {
     }
 
     /// Finds the position of `wanted` through a shortcut or a search. A search that finds the key adds a shortcut.
-    fn place_to_change<'a>(&mut self, head: NodeRef<'a>, tag: Tag, wanted: &Wanted<'_>) -> Place<'a> {
+    fn place_to_change<'a>(&mut self, head: NodeRef<'a>, tag: Tag, wanted: &Wanted<'_>) -> KeyPosition<'a> {
         if let Some(node) = self.shortcuts.find(head, tag, wanted) {
-            return Place { before: [head; FINGER_HEIGHT], node: Some(node) };
+            return KeyPosition { before: [head; FINGER_HEIGHT], node: Some(node) };
         }
         let path = self.walked.take(wanted.fingerprint());
         let place = self.place(head, wanted, path);
@@ -481,7 +481,7 @@ impl Writer {
 
     /// Finds the position of `wanted`. `path` is a search path to this key or to one with the same fingerprint. No node may have been
     /// unlinked since that search.
-    fn place<'a>(&self, head: NodeRef<'a>, wanted: &Wanted<'_>, path: Option<SearchPath>) -> Place<'a> {
+    fn place<'a>(&self, head: NodeRef<'a>, wanted: &Wanted<'_>, path: Option<SearchPath>) -> KeyPosition<'a> {
         if let Some(place) = path.and_then(|path| self.place_along(head, wanted, path)) {
             return place;
         }
@@ -489,13 +489,13 @@ impl Writer {
         let start = self.fingers.before(head, wanted);
         let mut before = [start; FINGER_HEIGHT];
         let after = descend(start, levels, wanted, |level, node| before[level] = node);
-        Place { before, node: after.filter(|node| node.is(wanted)) }
+        KeyPosition { before, node: after.filter(|node| node.is(wanted)) }
     }
 
     /// Finds the position of `wanted`, starting from `path`. If the path was computed for this key, the position is only a few steps away,
     /// because only nodes inserted by the current batch can lie in between. Otherwise the search gives up after those few steps and returns
     /// `None`.
-    fn place_along<'a>(&self, head: NodeRef<'a>, wanted: &Wanted<'_>, path: SearchPath) -> Option<Place<'a>> {
+    fn place_along<'a>(&self, head: NodeRef<'a>, wanted: &Wanted<'_>, path: SearchPath) -> Option<KeyPosition<'a>> {
         // SAFETY: the nodes are still linked (see `Walked`), and `head` guarantees that linked nodes are not freed during `'a`.
         let mut before = path.before.map(|node| unsafe { NodeRef::new(node) });
         let mut steps = 2 * LANES;
@@ -506,7 +506,7 @@ impl Writer {
             }
             node = along(&mut before[level], level, wanted, &mut steps)?;
         }
-        Some(Place { before, node: node.filter(|node| node.is(wanted)) })
+        Some(KeyPosition { before, node: node.filter(|node| node.is(wanted)) })
     }
 
     fn insert<'a>(

@@ -4,7 +4,7 @@ use protocol::pair::Witness;
 use reqsign_core::Context;
 
 use crate::host::context;
-use crate::place::{Place, plain_url, split};
+use crate::place::{BucketAddress, plain_url, split};
 use crate::profile::{Profile, aws_endpoint, bucket_url};
 use crate::{Error, SCHEME};
 
@@ -39,7 +39,7 @@ fn locate_in(context: Context, location: &str, endpoint: Option<&str>, region: O
 }
 
 /// Validates a witness, which may come from a client or a disk.
-pub(super) fn place_of(witness: &Witness) -> Result<Place, Error> {
+pub(super) fn place_of(witness: &Witness) -> Result<BucketAddress, Error> {
     let Witness { endpoint, region, bucket, prefix, id: _ } = witness;
     let parts = [endpoint, region, bucket, prefix];
     let bytes: usize = parts.iter().map(|part| part.len()).sum();
@@ -58,7 +58,7 @@ pub(super) fn place_of(witness: &Witness) -> Result<Place, Error> {
     // A certificate's wildcard does not cover a name with dots, and a host's name has no case.
     let fits_host = bucket.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'));
     let is_in_host = fits_host && *endpoint == aws_endpoint(region);
-    let place = Place::new(bucket_url(endpoint, bucket, is_in_host), region, prefix)?;
+    let place = BucketAddress::new(bucket_url(endpoint, bucket, is_in_host), region, prefix)?;
     // With the bucket after it, an endpoint without a host can pass for a URL.
     plain_url(endpoint).ok_or_else(|| Error::usage("the endpoint of S3 has no host; write https://HOST:PORT"))?;
     Ok(place)

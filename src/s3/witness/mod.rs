@@ -27,7 +27,7 @@ use self::keys::Keys;
 use crate::error::Kind;
 use crate::host::{context, context_without_files};
 use crate::http::Http;
-use crate::place::{CHECKSUM_HEADER, Call, Place, checksum};
+use crate::place::{BucketAddress, CHECKSUM_HEADER, Call, checksum};
 use crate::profile::Profile;
 use crate::replies::Refusal;
 use crate::{Error, InstanceRole};
@@ -61,7 +61,7 @@ impl Access {
 /// The objects under a witness's prefix. Threads may share it, and no call waits for another one's request.
 pub struct Store {
     witness: Witness,
-    place: Place,
+    place: BucketAddress,
     keys: Keys,
     http: Http,
     /// Has connections of its own, for the second writer of a race.

@@ -94,7 +94,7 @@ pub(super) enum Occasion {
 
 /// The evidence outside the segments of how far the log has reached.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Reach {
+pub(super) struct EndEvidence {
     pub(super) mark: Option<EndMark>,
     /// The last entry in the node's safety copy (C-201).
     pub(super) copied: Option<EntryId>,
@@ -102,17 +102,22 @@ pub(super) struct Reach {
     pub(super) is_live_copy: bool,
 }
 
-impl Reach {
+impl EndEvidence {
     /// Reads the mark, unless it is missing, damaged, or about another log.
-    pub(super) fn read(disk: &Disk, dir: &Path, owner: Owner, copied: Option<EntryId>) -> Result<Reach, WalError> {
+    pub(super) fn read(
+        disk: &Disk,
+        dir: &Path,
+        owner: Owner,
+        copied: Option<EntryId>,
+    ) -> Result<EndEvidence, WalError> {
         let (mark, is_live_copy) = EndMark::read(disk, &dir.join(NAME), owner)?.unzip();
-        Ok(Reach { mark, copied, is_live_copy: is_live_copy == Some(true) })
+        Ok(EndEvidence { mark, copied, is_live_copy: is_live_copy == Some(true) })
     }
 
     /// The evidence by which a start is refused. The safety copy stays in it: even a live copy must not start behind
     /// that file, which the next start would take for a sign of loss.
-    pub(super) fn for_start(self) -> Reach {
-        Reach { mark: self.mark.filter(|_| !self.is_live_copy), ..self }
+    pub(super) fn for_start(self) -> EndEvidence {
+        EndEvidence { mark: self.mark.filter(|_| !self.is_live_copy), ..self }
     }
 
     /// Fails if a log whose records end at `end`, with the entry `last`, has lost some.

@@ -11,7 +11,7 @@ use std::path::Path;
 use base::disk::Disk;
 use protocol::EntryId;
 
-use super::end_mark::{self, EndMark, Occasion, Reach};
+use super::end_mark::{self, EndEvidence, EndMark, Occasion};
 use super::record::Owner;
 use super::{Wal, WalError};
 use crate::losses::{self, Cause};
@@ -43,7 +43,7 @@ impl Wal {
     }
 
     /// Takes over a recovered log that ends at `last`. Returns the mark that restricts the node's vote, if any.
-    pub(super) fn adopt(&mut self, last: EntryId, found: Reach) -> Result<Option<EntryId>, WalError> {
+    pub(super) fn adopt(&mut self, last: EntryId, found: EndEvidence) -> Result<Option<EntryId>, WalError> {
         if let Some(copied) = found.mark.filter(|_| found.is_live_copy) {
             self.report_copy(last, copied.last);
             // A copy of a short copy has two marks, and the later one covers both.

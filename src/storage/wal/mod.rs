@@ -52,7 +52,7 @@ pub use record::{RECORDS_AT, VERSION as LOG_VERSION};
 pub use recovery::Segments;
 pub use salvage::Missing;
 
-use end_mark::{EndMark, Occasion, Reach};
+use end_mark::{EndEvidence, EndMark, Occasion};
 use meta::MetaFiles;
 use reader::View;
 use record::{FilePosition, Owner};
@@ -533,16 +533,16 @@ impl Wal {
             self.discard_interrupted_formation(&segments?.whole()?)?;
             return Ok(Recovered::empty(meta, options.snapshot.unwrap_or_default()));
         };
-        let found = Reach::read(&self.disk, &self.dir, owner, options.copied)?;
+        let found = EndEvidence::read(&self.disk, &self.dir, owner, options.copied)?;
         self.running_mark = found.mark.filter(|mark| mark.occasion == Occasion::Running);
-        let reach = found.for_start();
+        let evidence = found.for_start();
         let replayed = segments.and_then(|mut segments| {
-            let replayed = segments.replay(&self.view, owner, reach, options.snapshot, options.tail_bytes)?;
+            let replayed = segments.replay(&self.view, owner, evidence, options.snapshot, options.tail_bytes)?;
             Ok((segments, replayed))
         });
         let (segments, replayed) = match replayed {
             Ok(replayed) => replayed,
-            Err(error) => return self.replace_damaged_log(error, owner, reach, options.snapshot),
+            Err(error) => return self.replace_damaged_log(error, owner, evidence, options.snapshot),
         };
         self.read_kept_mark(owner)?;
         for lost in &segments.lost {
@@ -591,12 +591,12 @@ impl Wal {
         &mut self,
         damage: WalError,
         owner: Owner,
-        reach: Reach,
+        evidence: EndEvidence,
         snapshot: Option<Position>,
     ) -> Result<Recovered, WalError> {
-        let proof = reach.mark.zip(snapshot).filter(|(mark, snapshot)| damage.is_loss() && mark.is_at(*snapshot));
+        let proof = evidence.mark.zip(snapshot).filter(|(mark, snapshot)| damage.is_loss() && mark.is_at(*snapshot));
         let Some((mark, snapshot)) = proof else { return Err(damage) };
-        if !Salvage::scan(&self.disk, &self.dir, owner, reach, snapshot)?.is_redundant(self.meta()) {
+        if !Salvage::scan(&self.disk, &self.dir, owner, evidence, snapshot)?.is_redundant(self.meta()) {
             return Err(damage);
         }
         log::warn!(

@@ -8,7 +8,7 @@ use base::disk::{DirLock, Disk};
 use protocol::configuration::Configuration;
 use protocol::{Entry, EntryId, Index, Position};
 
-use super::end_mark::{Commit, Reach};
+use super::end_mark::{Commit, EndEvidence};
 use super::meta::MetaFiles;
 use super::reader::View;
 use super::record::Owner;
@@ -97,13 +97,13 @@ impl OfflineDirectory {
     /// `copied` is as in [`super::Options`]. A live copy is read like its original, to report what it lacks (C-225).
     pub fn log(&self, snapshot: Option<Position>, copied: Option<EntryId>) -> Result<Option<OfflineLog>, WalError> {
         let Some(owner) = owner(&self.meta) else { return Ok(None) };
-        let reach = Reach::read(&self.disk, &self.path, owner, copied)?;
-        let error = match self.replay(owner, reach, snapshot) {
+        let evidence = EndEvidence::read(&self.disk, &self.path, owner, copied)?;
+        let error = match self.replay(owner, evidence, snapshot) {
             Err(error) if error.is_loss() => error,
             replayed => return replayed.map(Some),
         };
         let base = snapshot.unwrap_or_else(|| Position::origin(owner.cluster));
-        let salvage = Salvage::scan(&self.disk, &self.path, owner, reach, base)?;
+        let salvage = Salvage::scan(&self.disk, &self.path, owner, evidence, base)?;
         if salvage.last.id.index == Index(0) {
             return Err(error);
         }
@@ -125,17 +125,17 @@ impl OfflineDirectory {
     /// Whether the files were copied from a node that had not stopped cleanly, and no start has used them yet (C-225).
     pub fn is_live_copy(&self) -> Result<bool, WalError> {
         let Some(owner) = owner(&self.meta) else { return Ok(false) };
-        Ok(Reach::read(&self.disk, &self.path, owner, None)?.is_live_copy)
+        Ok(EndEvidence::read(&self.disk, &self.path, owner, None)?.is_live_copy)
     }
 
     /// Describes the log as a start would find it, if these files are a live copy or a short copy. `snapshot` is as in
     /// [`OfflineDirectory::log`].
     pub fn copy_mark(&self, snapshot: Option<Position>) -> Result<Option<CopyMark>, WalError> {
         let Some(owner) = owner(&self.meta) else { return Ok(None) };
-        let reach = Reach::read(&self.disk, &self.path, owner, None)?;
-        let copied = reach.mark.filter(|_| reach.is_live_copy).map(|mark| mark.last);
+        let evidence = EndEvidence::read(&self.disk, &self.path, owner, None)?;
+        let copied = evidence.mark.filter(|_| evidence.is_live_copy).map(|mark| mark.last);
         let Some(mark) = copied.max(live_copy::kept_mark(&self.disk, &self.path, owner)?) else { return Ok(None) };
-        match self.replay(owner, reach.for_start(), snapshot) {
+        match self.replay(owner, evidence.for_start(), snapshot) {
             Ok(log) => Ok(Some(CopyMark { mark, last: Some(log.last.id) })),
             Err(error) if error.is_loss() => Ok(Some(CopyMark { mark, last: None })),
             Err(error) => Err(error),
@@ -146,7 +146,7 @@ impl OfflineDirectory {
     pub fn starts_from_safety_copy(&self, end: Position) -> Result<bool, WalError> {
         let Some(owner) = owner(&self.meta) else { return Ok(false) };
         let log = match self.is_live_copy()? {
-            true => self.replay(owner, Reach::default(), Some(end)).map(Some),
+            true => self.replay(owner, EndEvidence::default(), Some(end)).map(Some),
             false => self.log(Some(end), Some(end.id)),
         };
         match log {
@@ -159,7 +159,7 @@ impl OfflineDirectory {
     fn is_cut_short(&self, owner: Owner, snapshot: Option<Position>) -> bool {
         let Ok(mut segments) = recovery::open_segments(&self.disk, &self.path) else { return false };
         let first = segments.readable.first().and_then(|oldest| oldest.first_batch());
-        match segments.replay(&View::default(), owner, Reach::default(), snapshot, 0) {
+        match segments.replay(&View::default(), owner, EndEvidence::default(), snapshot, 0) {
             Err(WalError::Damaged { .. }) => {
                 first.is_some_and(|first| first.before.id.index <= snapshot.unwrap_or_default().id.index)
             }
@@ -167,13 +167,13 @@ impl OfflineDirectory {
         }
     }
 
-    fn replay(&self, owner: Owner, reach: Reach, snapshot: Option<Position>) -> Result<OfflineLog, WalError> {
+    fn replay(&self, owner: Owner, evidence: EndEvidence, snapshot: Option<Position>) -> Result<OfflineLog, WalError> {
         let mut segments = recovery::open_segments(&self.disk, &self.path)?;
         let reader = LogReader { view: std::sync::Arc::default() };
         let recovery::Replayed { tip, configurations, .. } =
-            segments.replay(&reader.view, owner, reach, snapshot, 0)?;
+            segments.replay(&reader.view, owner, evidence, snapshot, 0)?;
         let source = Source::Replayed { reader, unused: segments.lost };
-        let commit = reach.commit(&tip, &self.meta);
+        let commit = evidence.commit(&tip, &self.meta);
         Ok(OfflineLog { last: tip.last, base: tip.base, configurations, damage: None, commit, source })
     }
 

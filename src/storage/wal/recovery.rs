@@ -16,7 +16,7 @@ use protocol::command::Command;
 use protocol::configuration::Configuration;
 use protocol::{Entry, EntryHeader, EntryKind, Index, Position};
 
-use super::end_mark::Reach;
+use super::end_mark::EndEvidence;
 use super::reader::View;
 use super::record::{self, Batch, FilePosition, Owner, RECORDS_AT, Record};
 use super::segment::{self, Segment};
@@ -117,7 +117,7 @@ impl Segments {
         &mut self,
         view: &View,
         owner: Owner,
-        reach: Reach,
+        evidence: EndEvidence,
         snapshot: Option<Position>,
         tail_bytes: usize,
     ) -> Result<Replayed, WalError> {
@@ -133,7 +133,7 @@ impl Segments {
             let mut reached = 0;
             let error = match replay(&self.readable, view, snapshot, tail_bytes, &mut reached) {
                 Ok(replayed) => {
-                    reach.check(&self.dir, replayed.end, replayed.before.id.index)?;
+                    evidence.check(&self.dir, replayed.end, replayed.before.id.index)?;
                     return Ok(replayed);
                 }
                 Err(error) => error,
@@ -466,10 +466,10 @@ fn copied_to(segment: &Segment) -> Option<FilePosition> {
 struct Tail {
     bytes_max: usize,
     bytes: usize,
-    places: VecDeque<Place>,
+    locations: VecDeque<EntryLocation>,
 }
 
-struct Place {
+struct EntryLocation {
     index: Index,
     segment: Arc<Segment>,
     offset: u64,
@@ -478,46 +478,46 @@ struct Place {
 
 impl Tail {
     fn new(bytes_max: usize) -> Tail {
-        Tail { bytes_max, bytes: 0, places: VecDeque::new() }
+        Tail { bytes_max, bytes: 0, locations: VecDeque::new() }
     }
 
     fn clear(&mut self) {
-        self.places.clear();
+        self.locations.clear();
         self.bytes = 0;
     }
 
     fn append(&mut self, index: Index, segment: &Arc<Segment>, offset: u64, body_len: usize) {
-        while self.places.back().is_some_and(|place| place.index >= index) {
-            self.bytes -= self.places.pop_back().map_or(0, |place| place.bytes);
+        while self.locations.back().is_some_and(|location| location.index >= index) {
+            self.bytes -= self.locations.pop_back().map_or(0, |location| location.bytes);
         }
         let bytes = EntryHeader::BYTES + body_len;
         self.bytes += bytes;
-        self.places.push_back(Place { index, segment: segment.clone(), offset, bytes });
-        while self.bytes > self.bytes_max && self.places.len() > 1 {
+        self.locations.push_back(EntryLocation { index, segment: segment.clone(), offset, bytes });
+        while self.bytes > self.bytes_max && self.locations.len() > 1 {
             self.pop_front();
         }
     }
 
     fn drop_below(&mut self, first: Index) {
-        while self.places.front().is_some_and(|place| place.index < first) {
+        while self.locations.front().is_some_and(|location| location.index < first) {
             self.pop_front();
         }
     }
 
     fn pop_front(&mut self) {
-        if let Some(place) = self.places.pop_front() {
-            self.bytes -= place.bytes;
+        if let Some(location) = self.locations.pop_front() {
+            self.bytes -= location.bytes;
         }
     }
 
     fn into_entries(self) -> Result<Vec<Entry>, WalError> {
-        let read = |place: Place| {
-            let segment = place.segment;
-            match record::read(segment.bytes(), segment.salt(), place.offset) {
+        let read = |location: EntryLocation| {
+            let segment = location.segment;
+            match record::read(segment.bytes(), segment.salt(), location.offset) {
                 Ok((Record::Entry(header, body), _)) => Ok(Entry { header, body: Bytes::copy_from_slice(body) }),
-                _ => Err(segment.damaged(place.offset, "an entry cannot be read a second time")),
+                _ => Err(segment.damaged(location.offset, "an entry cannot be read a second time")),
             }
         };
-        self.places.into_iter().map(read).collect()
+        self.locations.into_iter().map(read).collect()
     }
 }

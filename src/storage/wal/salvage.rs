@@ -10,7 +10,7 @@ use bytes::Bytes;
 use protocol::configuration::Configuration;
 use protocol::{Entry, EntryHeader, EntryId, EntryKind, Index, Position};
 
-use super::end_mark::{EndMark, Reach};
+use super::end_mark::{EndEvidence, EndMark};
 use super::record::{self, Owner, RECORDS_AT, Record};
 use super::segment::{self, Segment};
 use super::{Meta, WalError};
@@ -22,7 +22,7 @@ pub(super) struct Salvage {
     pub(super) last: Position,
     pub(super) configurations: Vec<(Index, Configuration)>,
     segments: Vec<Segment>,
-    places: Vec<Place>,
+    entries: Vec<SalvagedEntry>,
     /// The newest entry that any intact record or other file names.
     newest_seen: EntryId,
     mark: Option<EndMark>,
@@ -31,7 +31,7 @@ pub(super) struct Salvage {
 }
 
 #[derive(Debug)]
-struct Place {
+struct SalvagedEntry {
     /// The position in [`Salvage::segments`].
     segment: usize,
     offset: u64,
@@ -55,7 +55,7 @@ impl Salvage {
         disk: &Disk,
         dir: &Path,
         owner: Owner,
-        reach: Reach,
+        evidence: EndEvidence,
         base: Position,
     ) -> Result<Salvage, WalError> {
         let mut segments = Vec::new();
@@ -72,9 +72,9 @@ impl Salvage {
             last: base,
             configurations: Vec::new(),
             segments: Vec::new(),
-            places: Vec::new(),
-            newest_seen: reach.newest().map_or(base.id, |newest| newest.max(base.id)),
-            mark: reach.mark,
+            entries: Vec::new(),
+            newest_seen: evidence.newest().map_or(base.id, |newest| newest.max(base.id)),
+            mark: evidence.mark,
             lacks_snapshot: false,
         };
         let mut segments = segments.into_iter().peekable();
@@ -107,11 +107,11 @@ impl Salvage {
     pub(super) fn entries_after(&self, index: Index, bytes_max: usize) -> Result<Vec<Entry>, WalError> {
         let mut entries = Vec::new();
         let mut bytes = 0;
-        for place in &self.places[(index.0 - self.base.id.index.0) as usize..] {
-            let segment = &self.segments[place.segment];
-            let Ok((Record::Entry(header, body), _)) = record::read(segment.bytes(), segment.salt(), place.offset)
+        for entry in &self.entries[(index.0 - self.base.id.index.0) as usize..] {
+            let segment = &self.segments[entry.segment];
+            let Ok((Record::Entry(header, body), _)) = record::read(segment.bytes(), segment.salt(), entry.offset)
             else {
-                return Err(segment.damaged(place.offset, "an entry cannot be read a second time"));
+                return Err(segment.damaged(entry.offset, "an entry cannot be read a second time"));
             };
             entries.push(Entry { header, body: Bytes::copy_from_slice(body) });
             bytes += EntryHeader::BYTES + body.len();
@@ -158,7 +158,7 @@ impl Salvage {
             return;
         }
         let before = (index.0 - self.base.id.index.0 - 1) as usize;
-        let previous = self.places[..before].last().map_or(self.base.chain, |place| place.position.chain);
+        let previous = self.entries[..before].last().map_or(self.base.chain, |entry| entry.position.chain);
         if header.verify_chain(previous).is_err() {
             // A lost entry has replaced the one before this.
             return self.discard_from(index.previous());
@@ -167,7 +167,7 @@ impl Salvage {
         let Ok(configuration) = configuration.transpose() else { return };
         self.discard_from(index);
         self.last = header.position();
-        self.places.push(Place { segment: self.segments.len(), offset, position: self.last });
+        self.entries.push(SalvagedEntry { segment: self.segments.len(), offset, position: self.last });
         self.configurations.extend(configuration.map(|configuration| (index, configuration)));
     }
 
@@ -180,9 +180,9 @@ impl Salvage {
     }
 
     fn discard_from(&mut self, index: Index) {
-        self.places.truncate(index.0.saturating_sub(self.base.id.index.0 + 1) as usize);
+        self.entries.truncate(index.0.saturating_sub(self.base.id.index.0 + 1) as usize);
         self.configurations.retain(|(at, _)| *at < index);
-        self.last = self.places.last().map_or(self.base, |place| place.position);
+        self.last = self.entries.last().map_or(self.base, |entry| entry.position);
     }
 }
 

@@ -16,7 +16,7 @@ use crate::nemesis::Nemesis;
 use crate::network::{ConnectionNumber, Network, Packet, Thread};
 use crate::node::{self, Node, Process, moved};
 use crate::oracle::Oracle;
-use crate::pair::{Pair, PairEvent};
+use crate::pair::{PairEvent, PairSimulation};
 use crate::peers::Arrived;
 use crate::phases::{COVERAGE_POLL_INTERVAL, Phase};
 use crate::profile::Profile;
@@ -94,7 +94,7 @@ pub struct World {
     pub oracle: Oracle,
     pub slowness: Slowness,
     pub troubled: Option<Troubled>,
-    pub pair: Pair,
+    pub pair: PairSimulation,
     pub stale_disks: StaleDisks,
     nemesis: Option<Nemesis>,
     pub random: Random,
@@ -165,7 +165,7 @@ impl World {
             oracle: Oracle::default(),
             slowness: Slowness::default(),
             troubled: None,
-            pair: Pair::new(&profile),
+            pair: PairSimulation::new(&profile),
             stale_disks: StaleDisks::default(),
             nemesis: Some(match schedule {
                 None => Nemesis::new(&profile),

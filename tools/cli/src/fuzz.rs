@@ -48,7 +48,7 @@ type KeyAndValue = (Vec<u8>, Vec<u8>);
 fn imported(data: &[u8], form: Form) -> Result<Vec<KeyAndValue>, Fault> {
     let mut pairs = Vec::new();
     records::each_record(data, form, &mut |record| {
-        if let Record::Pair(pair) = record {
+        if let Record::KeyValue(pair) = record {
             pairs.push((pair.key, pair.value));
         }
         Ok(())

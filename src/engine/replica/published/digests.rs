@@ -9,8 +9,8 @@ use raft::{Digest, Raft};
 /// The digests that any thread may read.
 #[derive(Debug, Default)]
 pub struct PublishedDigests {
-    newest: Pair,
-    kept: Pair,
+    newest: AtomicDigest,
+    kept: AtomicDigest,
     equal: AtomicU64,
     undecided: AtomicU64,
 }
@@ -54,12 +54,12 @@ impl PublishedDigests {
 
 /// An index and its digest, read consistently. The single writer sets the index to 0 during an update.
 #[derive(Debug, Default)]
-struct Pair {
+struct AtomicDigest {
     index: AtomicU64,
     digest: AtomicU64,
 }
 
-impl Pair {
+impl AtomicDigest {
     fn set(&self, index: Index, digest: Digest) {
         // Relaxed loads suffice, because no other thread writes.
         if (self.index.load(Ordering::Relaxed), self.digest.load(Ordering::Relaxed)) == (index.0, digest.number()) {
@@ -85,14 +85,14 @@ mod tests {
 
     #[test]
     fn a_digest_is_never_seen_with_another_index() {
-        let pair = Pair::default();
-        assert_eq!(pair.get(), None);
+        let atomic = AtomicDigest::default();
+        assert_eq!(atomic.get(), None);
         let last = 100_000;
         std::thread::scope(|scope| {
-            scope.spawn(|| (1..=last).for_each(|index| pair.set(Index(index), Digest::new(index << 16))));
+            scope.spawn(|| (1..=last).for_each(|index| atomic.set(Index(index), Digest::new(index << 16))));
             let mut seen = 0;
             while seen < last {
-                let Some((index, digest)) = pair.get() else { continue };
+                let Some((index, digest)) = atomic.get() else { continue };
                 assert_eq!(index.0, digest);
                 seen = index.0;
             }

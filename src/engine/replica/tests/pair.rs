@@ -16,7 +16,7 @@ const STEP: Span = Span::millis(10);
 const BUCKET: &str = "example";
 
 /// A rig with a bucket, which answers at the next step. A node that is cut off does not reach it.
-struct Pair {
+struct PairRig {
     rig: Rig,
     objects: BTreeMap<(u64, BucketObject), Holder>,
     /// The node whose requests land, although it gets no answers.
@@ -38,23 +38,23 @@ fn witness(bucket: &str) -> Option<Witness> {
     Some(Witness { bucket: bucket.to_owned(), ..Witness::default() })
 }
 
-impl Pair {
-    fn of(rig: Rig) -> Pair {
-        Pair { rig, objects: BTreeMap::new(), deaf: None, is_down: false, losses: Vec::new() }
+impl PairRig {
+    fn of(rig: Rig) -> PairRig {
+        PairRig { rig, objects: BTreeMap::new(), deaf: None, is_down: false, losses: Vec::new() }
     }
 
     /// Node 0 leads, and both nodes could claim epoch 1.
-    fn armed() -> Pair {
+    fn armed() -> PairRig {
         let mut rig = Rig::unformed_with(2, |settings| settings.replace_lost_after = Some(Span::secs(5)));
         rig.lead();
-        let mut pair = Pair::of(rig);
+        let mut pair = PairRig::of(rig);
         pair.arm();
         pair
     }
 
     fn arm(&mut self) {
         self.set_witness(witness(BUCKET)).expect("node 0 leads");
-        self.run_until("the pair is armed", Pair::is_tolerant);
+        self.run_until("the pair is armed", PairRig::is_tolerant);
         self.run(ELECTION_TIMEOUT);
     }
 
@@ -139,7 +139,7 @@ impl Pair {
     }
 
     /// Returns the time that has passed until the condition holds.
-    fn run_until(&mut self, what: &str, holds: impl Fn(&Pair) -> bool) -> Span {
+    fn run_until(&mut self, what: &str, holds: impl Fn(&PairRig) -> bool) -> Span {
         let began = self.rig.now;
         while !holds(self) {
             assert!(self.rig.now.since(began) < Span::secs(15), "never: {what}");
@@ -165,7 +165,7 @@ impl Pair {
     /// Returns the time that has passed until the demoted member has its vote back.
     fn heal(&mut self) -> Span {
         self.reconnect();
-        let wait = self.run_until("the pair is armed again", Pair::is_tolerant);
+        let wait = self.run_until("the pair is armed again", PairRig::is_tolerant);
         self.run(ELECTION_TIMEOUT);
         wait
     }
@@ -207,8 +207,8 @@ impl Pair {
     }
 
     /// Returns a pair in which node 1 leads alone in epoch 2, and a copy of node 0 from its time alone in epoch 1.
-    fn after_turns_alone() -> (Pair, Image) {
-        let mut pair = Pair::armed();
+    fn after_turns_alone() -> (PairRig, Image) {
+        let mut pair = PairRig::armed();
         pair.fail(1);
         let copy = pair.image(0);
         pair.heal();
@@ -237,7 +237,7 @@ impl Image {
 #[test]
 fn a_copy_from_before_the_witness_does_not_end_the_member_that_has_gone_on_alone_c387() {
     for starts in [0, 1, 5] {
-        let mut pair = Pair::of(Rig::led(1));
+        let mut pair = PairRig::of(Rig::led(1));
         pair.rig.waiting(1, 101);
         pair.rig.change(0, MemberChange::Admit { member: member(1, 101), is_to_vote: true });
         let copy = pair.image(0);
@@ -254,7 +254,7 @@ fn a_copy_from_before_the_witness_does_not_end_the_member_that_has_gone_on_alone
 #[test]
 fn of_two_members_that_lead_alone_the_one_with_the_earlier_epoch_stops_c387() {
     for starts in [0, 1, 5] {
-        let (mut pair, copy) = Pair::after_turns_alone();
+        let (mut pair, copy) = PairRig::after_turns_alone();
         pair.restart(0, copy.after_starts(starts));
         assert!(pair.rig.replicas[0].vouch_for_directory(pair.rig.now));
         pair.run_until("the copy leads", |pair| pair.leads_alone(0));
@@ -264,7 +264,7 @@ fn of_two_members_that_lead_alone_the_one_with_the_earlier_epoch_stops_c387() {
 
 #[test]
 fn a_copy_that_finds_the_next_notice_never_leads_and_stops_when_it_meets_the_leader_c388() {
-    let (mut pair, copy) = Pair::after_turns_alone();
+    let (mut pair, copy) = PairRig::after_turns_alone();
     pair.restart(0, copy);
     pair.run(ELECTION_TIMEOUT.times(10));
     let PairCondition { awaits_proof, epoch, .. } = pair.rig.replicas[0].local.witness.condition();
@@ -274,7 +274,7 @@ fn a_copy_that_finds_the_next_notice_never_leads_and_stops_when_it_meets_the_lea
 
 #[test]
 fn the_late_messages_of_the_old_leader_do_not_end_the_sole_voter_c381() {
-    let mut pair = Pair::armed();
+    let mut pair = PairRig::armed();
     pair.rig.write(0, 1, TIMEOUT);
     let mut effects = Effects::default();
     pair.rig.replicas[0].effects(pair.rig.now, &mut effects);
@@ -289,8 +289,8 @@ fn the_late_messages_of_the_old_leader_do_not_end_the_sole_voter_c381() {
 }
 
 /// Node 0 leads alone, and restarts as a short copy that lacks its last write.
-fn short_sole_voter(has_learner_the_write: bool) -> (Pair, Image) {
-    let mut pair = Pair::armed();
+fn short_sole_voter(has_learner_the_write: bool) -> (PairRig, Image) {
+    let mut pair = PairRig::armed();
     pair.fail(1);
     let copy = pair.image(0);
     pair.rig.write(0, 1, TIMEOUT);
@@ -327,18 +327,18 @@ fn a_short_copy_whose_learner_has_more_names_a_remedy_that_works_c388() {
 
 #[test]
 fn a_follower_that_restarts_in_an_idle_cluster_is_current_at_once_c383() {
-    let mut pair = Pair::armed();
+    let mut pair = PairRig::armed();
     let last = pair.raft(0).last();
     pair.restart(1, pair.image(1));
     assert!(!pair.raft(1).is_current());
     pair.reconnect();
-    assert!(pair.run_until("both could claim", Pair::is_tolerant) < ELECTION_TIMEOUT.half());
+    assert!(pair.run_until("both could claim", PairRig::is_tolerant) < ELECTION_TIMEOUT.half());
     assert_eq!(pair.raft(0).last(), last);
 }
 
 #[test]
 fn a_member_that_keeps_failing_gets_its_vote_back_later_each_time() {
-    let mut pair = Pair::armed();
+    let mut pair = PairRig::armed();
     for timeouts in [0, 1, 2, 4, 8] {
         pair.fail(1);
         let wait = pair.heal();
@@ -349,7 +349,7 @@ fn a_member_that_keeps_failing_gets_its_vote_back_later_each_time() {
 
 #[test]
 fn a_demoted_member_has_the_whole_time_to_mount_its_volume_c33() {
-    let mut pair = Pair::armed();
+    let mut pair = PairRig::armed();
     pair.fail(1);
     pair.rig.waiting(1, 999);
     let mut disk_after = |calls| {
@@ -365,7 +365,7 @@ fn a_demoted_member_has_the_whole_time_to_mount_its_volume_c33() {
 #[test]
 fn the_member_with_the_higher_priority_wins_when_the_link_fails() {
     for preferred in [0, 1] {
-        let mut pair = Pair::armed();
+        let mut pair = PairRig::armed();
         pair.rig.replicas[preferred].set_leader_priority(60);
         pair.run(ELECTION_TIMEOUT);
         pair.rig.cut_links.push([0, 1]);
@@ -376,7 +376,7 @@ fn the_member_with_the_higher_priority_wins_when_the_link_fails() {
 
 #[test]
 fn a_member_that_receives_nothing_leaves_the_ticket_to_the_other_c380() {
-    let mut pair = Pair::armed();
+    let mut pair = PairRig::armed();
     pair.rig.replicas[0].set_leader_priority(60);
     pair.run(ELECTION_TIMEOUT);
     pair.deaf = Some(0);
@@ -386,7 +386,7 @@ fn a_member_that_receives_nothing_leaves_the_ticket_to_the_other_c380() {
 
 #[test]
 fn a_mistyped_witness_is_given_up_and_leaves_the_present_one_armed_c386() {
-    let mut pair = Pair::armed();
+    let mut pair = PairRig::armed();
     let before = pair.pairing(0);
     pair.set_witness(witness("mistyped")).expect("nothing else is being set");
     assert_eq!(pair.set_witness(witness(BUCKET)), Err(NotChanged::Busy));
@@ -400,7 +400,7 @@ fn a_mistyped_witness_is_given_up_and_leaves_the_present_one_armed_c386() {
 
 #[test]
 fn a_witness_is_removed_without_its_bucket_and_the_epoch_stays_c386() {
-    let mut pair = Pair::armed();
+    let mut pair = PairRig::armed();
     pair.set_witness(None).expect("node 0 leads");
     pair.run_until("the witness is gone", |pair| pair.pairing(1).witness.is_none());
     assert_eq!((pair.pairing(1).epoch, pair.rig.bucket_requests.len()), (1, 0));
@@ -410,7 +410,7 @@ fn a_witness_is_removed_without_its_bucket_and_the_epoch_stays_c386() {
 
 #[test]
 fn a_pair_whose_epochs_have_run_out_stays_unarmed_c385() {
-    let mut pair = Pair::armed();
+    let mut pair = PairRig::armed();
     pair.fail(1);
     let mut image = pair.image(0);
     let mut worn = Configuration::clone(pair.raft(0).configuration());
@@ -429,7 +429,7 @@ fn a_pair_whose_epochs_have_run_out_stays_unarmed_c385() {
 
 #[test]
 fn an_old_copy_does_not_end_a_sole_voter_whose_demoted_member_was_removed_c387() {
-    let mut pair = Pair::of(Rig::led(1));
+    let mut pair = PairRig::of(Rig::led(1));
     pair.rig.waiting(1, 101);
     pair.rig.change(0, MemberChange::Admit { member: member(1, 101), is_to_vote: true });
     let copy = pair.image(0);
@@ -455,7 +455,7 @@ fn an_old_copy_does_not_end_a_sole_voter_whose_demoted_member_was_removed_c387()
 
 #[test]
 fn a_holder_that_gets_the_others_vote_does_not_campaign_again_c381() {
-    let mut pair = Pair::armed();
+    let mut pair = PairRig::armed();
     pair.rig.cut.extend([0, 1]);
     pair.run(Span::secs(1));
     pair.rig.cut.clear();
@@ -468,7 +468,7 @@ fn a_holder_that_gets_the_others_vote_does_not_campaign_again_c381() {
 
 #[test]
 fn a_witness_whose_marker_cannot_be_written_again_can_be_removed_c386() {
-    let mut pair = Pair::armed();
+    let mut pair = PairRig::armed();
     pair.objects.clear();
     pair.run_read_only(Span::secs(11));
     pair.set_witness(None).expect("the renewal gives way");
@@ -478,8 +478,8 @@ fn a_witness_whose_marker_cannot_be_written_again_can_be_removed_c386() {
 
 /// Node 1 has gone on alone, and has restarted on a copy from its time in the pair. Node 0 runs on, and has not heard
 /// of that. Returns the latest directory of node 1 too.
-fn reverted_survivor() -> (Pair, Image) {
-    let mut pair = Pair::armed();
+fn reverted_survivor() -> (PairRig, Image) {
+    let mut pair = PairRig::armed();
     let copy = pair.image(1);
     pair.fail(0);
     pair.run(ELECTION_TIMEOUT.times(4));
@@ -546,11 +546,11 @@ fn the_leader_only_warns_of_a_used_ticket_whose_time_alone_was_not_announced_c38
 
 #[test]
 fn a_survivor_that_restarts_announces_the_time_alone_that_it_could_not_before_c389() {
-    let mut pair = Pair::armed();
+    let mut pair = PairRig::armed();
     pair.fail(0);
     pair.is_down = true;
     pair.run(ELECTION_TIMEOUT);
-    let is_announced = |pair: &Pair| pair.objects.keys().any(|(_, object)| *object == BucketObject::Alone(1));
+    let is_announced = |pair: &PairRig| pair.objects.keys().any(|(_, object)| *object == BucketObject::Alone(1));
     assert!(!is_announced(&pair));
     pair.restart(1, pair.image(1));
     pair.is_down = false;
@@ -561,7 +561,7 @@ fn a_survivor_that_restarts_announces_the_time_alone_that_it_could_not_before_c3
 fn a_restarted_member_claims_nothing_before_it_has_met_the_other_c383() {
     // A learner must not make it look like a sole voter, for whom the witness can vouch (C-388).
     for has_learner in [false, true] {
-        let mut pair = Pair::armed();
+        let mut pair = PairRig::armed();
         if has_learner {
             pair.add_third(false);
         }
@@ -578,7 +578,7 @@ fn a_restarted_member_claims_nothing_before_it_has_met_the_other_c383() {
 
 #[test]
 fn a_member_whose_disk_hangs_leaves_the_ticket_to_the_other_c380() {
-    let mut pair = Pair::armed();
+    let mut pair = PairRig::armed();
     pair.rig.cut.insert(1);
     pair.rig.disk_held.insert(0);
     pair.run(ELECTION_TIMEOUT.times(10));
@@ -590,7 +590,7 @@ fn a_member_whose_disk_hangs_leaves_the_ticket_to_the_other_c380() {
 
 #[test]
 fn a_member_whose_disk_hangs_is_demoted_although_it_answers() {
-    let mut pair = Pair::armed();
+    let mut pair = PairRig::armed();
     pair.rig.disk_held.insert(1);
     pair.rig.write(0, 1, TIMEOUT);
     let wait = pair.run_until("the leader goes on alone", |pair| pair.leads_alone(0));
@@ -599,7 +599,7 @@ fn a_member_whose_disk_hangs_is_demoted_although_it_answers() {
 
 #[test]
 fn a_pair_moves_to_a_new_id_when_it_finds_its_bucket_emptied_c385() {
-    let mut pair = Pair::armed();
+    let mut pair = PairRig::armed();
     let before = pair.pairing(0).witness;
     pair.objects.clear();
     pair.run_until("the next epoch begins", |pair| pair.pairing(1).epoch == 2);

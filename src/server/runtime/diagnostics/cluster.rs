@@ -7,8 +7,8 @@ use std::time::Duration;
 use base::account::Charge;
 use base::metrics::Measure;
 use diagnostics::{
-    Clients, Fitness, Freeze, FromJson, Machine, Missing, NodeDetails, NodeOverview, Ordered, Overview, PeerDistance,
-    Problem, Query, SlowRequests, Statuses, Text, ToJson, Top, judge_outages,
+    Clients, DoctorFacts, Freeze, FromJson, Machine, Missing, NodeDetails, NodeOverview, Ordered, Overview,
+    PeerDistance, Problem, Query, SlowRequests, Statuses, Text, ToJson, Top, judge_outages,
 };
 use engine::replica::{Replica, Retention};
 use engine::service::{Caller, Refusal};
@@ -96,7 +96,7 @@ impl Survey {
             Query::Statuses => asker.check_admin().and_then(|()| self.statuses())?.to_json(),
             Query::Stalled => self.stalled()?.to_json(),
             Query::Top => asker.check_admin().and_then(|()| self.top())?.to_json(),
-            Query::Fitness => asker.check_admin().and_then(|()| self.fitness())?.to_json(),
+            Query::DoctorFacts => asker.check_admin().and_then(|()| self.doctor_facts())?.to_json(),
             Query::Leases { after } => {
                 let mut page = leases::page(&self.diagnostics.raft, &mut self.reader, &mut asker, *after)?;
                 let holders = if page.leases.is_empty() { Holders::new() } else { self.holders()? };
@@ -238,13 +238,13 @@ impl Survey {
             knows_leader: self.process.published.leader().is_some(),
             problems: health::judge(&nodes).into_iter().map(problem).collect(),
             failures_tolerated: Voters::of(&nodes, &members).failures_tolerated(),
-            witness: health::Pair::of(&nodes).map(|pair| pair.line()),
+            witness: health::PairStatus::of(&nodes).map(|pair| pair.line()),
             outages: judge_outages(&mut summaries, now_ms),
             nodes: summaries,
         })
     }
 
-    fn fitness(&mut self) -> Result<Fitness, Refusal> {
+    fn doctor_facts(&mut self) -> Result<DoctorFacts, Refusal> {
         let mut peers: BTreeMap<u32, PeerDistance> = BTreeMap::new();
         let rounds = (0..ROUND_TRIPS).map(|_| self.ask_all(&Query::NodeClock)).collect::<Result<Vec<_>, _>>()?;
         for (node, answer) in rounds.into_iter().flatten() {
@@ -268,7 +268,7 @@ impl Survey {
             Some(Retention::Age(age)) => (Some(age.as_millis()), None),
             Some(Retention::Revisions(count)) => (None, Some(count)),
         };
-        Ok(Fitness {
+        Ok(DoctorFacts {
             machine: Machine {
                 sync_us: timeline::percentiles(&process.metrics.distribution(Measure::SyncUs)),
                 open_files_max: process.files_max as u64,

@@ -7,7 +7,7 @@ use base::disk::{Disk, Failed};
 use base::exit::{self, StartError};
 use base::limits;
 use datadir::data_directory::{DataDirectory, FormerIdentity, is_log_or_meta};
-use datadir::enrol::{self, Place};
+use datadir::enrol::{self, ClusterPlace};
 use datadir::recover::Epochs;
 use datadir::{layout, restore};
 use engine::node::enrolment;
@@ -50,11 +50,11 @@ pub(in crate::runtime) struct Opened {
     /// Set if the node's data was damaged. The damaged files are set aside until the node is a voter again (C-34).
     pub(in crate::runtime) former: Option<FormerIdentity>,
     /// Present under etcd's flags.
-    pub(in crate::runtime) place: Option<Place>,
+    pub(in crate::runtime) place: Option<ClusterPlace>,
 }
 
 /// Under etcd's flags, creates the node's directory if it is new, and replaces the id and the members in `config` (C-134).
-fn find_place(config: &mut Config) -> Result<Option<Place>, StartError> {
+fn find_place(config: &mut Config) -> Result<Option<ClusterPlace>, StartError> {
     let Some(member) = &config.etcd else { return Ok(None) };
     let (disk, dir, flags) = (Disk::real(), &config.data, member.formation());
     if *dir != member.data_dir && !dir.exists() {
@@ -129,7 +129,7 @@ fn mark_for_downgrade(disk: &Disk, dir: &Path) -> Result<(), Failed> {
 fn set_damaged_data_aside(
     directory: &DataDirectory,
     config: &Config,
-    place: Option<&Place>,
+    place: Option<&ClusterPlace>,
     why: &StorageError,
 ) -> Result<FormerIdentity, StartError> {
     let refused = |what: &str| StartError { exit_code: exit::REFUSED, text: format!("{why}. {what}") };

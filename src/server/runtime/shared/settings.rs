@@ -10,7 +10,7 @@ use std::sync::Arc;
 use base::limits::memory::Budgets;
 use base::time::Span;
 use datadir::data_directory::FormerIdentity;
-use datadir::enrol::Place;
+use datadir::enrol::ClusterPlace;
 use diagnostics::Limit;
 use engine::audit::LogKeys;
 use engine::node::start_history::Starts;
@@ -224,7 +224,7 @@ impl Config {
         starts: &Starts,
         formation: Option<ClusterIdentity>,
         former: Option<FormerIdentity>,
-        place: Option<Place>,
+        place: Option<ClusterPlace>,
         random: impl Fn() -> io::Result<u64>,
     ) -> io::Result<replica::Settings> {
         let ClusterIdentity { cluster, members } = match formation {

@@ -1,4 +1,4 @@
-//! This node's part in a pair, as all reports state it. `health::Pair` combines the parts of both members.
+//! This node's part in a pair, as all reports state it. `health::PairStatus` combines the parts of both members.
 
 use std::sync::Arc;
 

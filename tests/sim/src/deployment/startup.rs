@@ -5,7 +5,7 @@ use std::path::Path;
 use base::exit::StartError;
 use base::time::Span;
 use datadir::data_directory::{DataDirectory, FormerIdentity};
-use datadir::enrol::{self, Place};
+use datadir::enrol::{self, ClusterPlace};
 use datadir::recover::Epochs;
 use engine::node::enrolment;
 use engine::node::startup::Storage;
@@ -26,14 +26,19 @@ pub(super) fn dir() -> &'static Path {
 
 impl Node {
     /// Decides who the starting node is, if it has flags.
-    pub fn enrol(&mut self) -> Result<Option<Place>, StartError> {
+    pub fn enrol(&mut self) -> Result<Option<ClusterPlace>, StartError> {
         let Some(flags) = &self.flags else { return Ok(None) };
         let close = |epochs: &Epochs| epochs.close(&mut |_| Err("the deployment has no bucket".to_owned()));
         enrol::prepare(&self.files(), dir(), flags, &mut || Ok(self.random.next()), &close).map(Some)
     }
 
     /// Opens the node's files, and sets them aside if they are damaged and another node may have a copy.
-    pub fn open_enrolled(&mut self, place: &Place, space: &Space, options: Options) -> Result<Storage, StartError> {
+    pub fn open_enrolled(
+        &mut self,
+        place: &ClusterPlace,
+        space: &Space,
+        options: Options,
+    ) -> Result<Storage, StartError> {
         let options = Options { node: place.id, may_renumber: true, ..options };
         let files = self.files();
         let directory = DataDirectory::new(&files, dir());
@@ -51,7 +56,12 @@ impl Node {
 
     /// Adapts the settings to the node's place. `beginning` is the provisional identity of a forced or restored
     /// cluster.
-    pub fn enrolled_settings(&self, settings: Settings, place: &Place, beginning: Option<ClusterIdentity>) -> Settings {
+    pub fn enrolled_settings(
+        &self,
+        settings: Settings,
+        place: &ClusterPlace,
+        beginning: Option<ClusterIdentity>,
+    ) -> Settings {
         let formation = match beginning {
             Some(beginning) if beginning.members.len() > 1 => beginning,
             Some(beginning) => datadir::restore::formation(dir(), &place.members, &beginning).expect("it is alone"),

@@ -22,7 +22,7 @@ pub fn search(part: &[&Operation], steps_max: usize) -> SearchResult {
         (reply_of(operation).0.unwrap_or(u64::MAX), !operation.action.writes(), operation.begin)
     });
     // The search stack. Each element is a search state and the first operation not yet tried from that state.
-    let mut path = vec![(Place { taken: vec![false; part.len()], keyspaces: vec![Keyspace::default()] }, 0)];
+    let mut path = vec![(SearchState { taken: vec![false; part.len()], keyspaces: vec![Keyspace::default()] }, 0)];
     let mut dead_ends = BTreeSet::new();
     // The farthest point reached: the time and number of its first unexplained answer, and one of its keyspaces.
     let mut farthest: ((Moment, usize), Keyspace) = Default::default();
@@ -49,7 +49,7 @@ pub fn search(part: &[&Operation], steps_max: usize) -> SearchResult {
             .collect();
         steps += before.len();
         let keyspaces = least_expired(&before.iter().flat_map(|keyspace| keyspace.after(part[number])).collect());
-        let mut next = Place { taken: place.taken.clone(), keyspaces };
+        let mut next = SearchState { taken: place.taken.clone(), keyspaces };
         next.taken[number] = true;
         path.push((place, number + 1));
         if !next.keyspaces.is_empty() && !dead_ends.contains(&next) {
@@ -63,7 +63,7 @@ pub fn search(part: &[&Operation], steps_max: usize) -> SearchResult {
 
 /// A search state: the operations linearized so far, and the keyspaces that they may have produced.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct Place {
+struct SearchState {
     taken: Vec<bool>,
     keyspaces: Vec<Keyspace>,
 }

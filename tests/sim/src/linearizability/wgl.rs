@@ -252,9 +252,9 @@ struct Search<'a> {
     /// For each answered operation, the operations that were in progress when it completed. Each list begins with the operation itself.
     open: Vec<Vec<usize>>,
     /// The visited search states, each with the sets of unknown operations that were used to reach it.
-    visited: BTreeMap<Place, Vec<Rc<Used>>>,
+    visited: BTreeMap<SearchState, Vec<Rc<Used>>>,
     /// The search state that has linearized the longest prefix.
-    best: Option<Place>,
+    best: Option<SearchState>,
     /// Number of operations tried so far.
     steps: usize,
 }
@@ -286,14 +286,14 @@ impl Unknown {
     }
 }
 
-impl Place {
+impl SearchState {
     fn is_linearized(&self, position: usize) -> bool {
         position < self.next || self.ahead.contains(&position)
     }
 
     /// Returns the search state after linearizing the answered operation at `position`, which leads to `state`.
-    fn after_linearizing(&self, position: usize, state: Rc<State>) -> Place {
-        let mut place = Place { state, ..self.clone() };
+    fn after_linearizing(&self, position: usize, state: Rc<State>) -> SearchState {
+        let mut place = SearchState { state, ..self.clone() };
         let ahead = Rc::make_mut(&mut place.ahead);
         ahead.insert(position);
         while ahead.remove(&place.next) {
@@ -318,7 +318,7 @@ type Used = FixedBitSet;
 
 /// A search state: the answered operations linearized so far, and the resulting store state.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Place {
+struct SearchState {
     /// The position of the first answered operation that is not linearized yet.
     next: usize,
     /// The positions after `next` that are already linearized.
@@ -328,9 +328,9 @@ struct Place {
 
 /// One frame of the search stack: a search state and its untried successors.
 struct Stage {
-    place: Place,
+    place: SearchState,
     /// The untried successors, taken from the end.
-    left: Vec<(Place, Rc<Used>)>,
+    left: Vec<(SearchState, Rc<Used>)>,
     /// The states reached by linearizing n operations with an unknown outcome in a row. Whenever `left` runs out, n grows by one.
     unknown: Vec<(Rc<State>, Rc<Used>)>,
 }
@@ -376,7 +376,7 @@ impl<'a> Search<'a> {
     /// Runs the depth-first search.
     fn run(mut self, steps_max: usize) -> SearchResult {
         let mut path: Vec<Stage> = Vec::new();
-        self.enter(&mut path, Place { next: 0, ahead: Rc::default(), state: Rc::default() }, Rc::default());
+        self.enter(&mut path, SearchState { next: 0, ahead: Rc::default(), state: Rc::default() }, Rc::default());
         loop {
             let Some(stage) = path.last_mut() else {
                 return SearchResult::Not(self.describe_failure());
@@ -398,7 +398,7 @@ impl<'a> Search<'a> {
     }
 
     /// Pushes a search state, unless it was already visited with a subset of `used`.
-    fn enter(&mut self, path: &mut Vec<Stage>, place: Place, used: Rc<Used>) {
+    fn enter(&mut self, path: &mut Vec<Stage>, place: SearchState, used: Rc<Used>) {
         let visited = self.visited.entry(place.clone()).or_default();
         if visited.iter().any(|earlier| earlier.is_subset(&used)) {
             return;
@@ -419,10 +419,10 @@ impl<'a> Search<'a> {
     /// valid order of the remaining operations stays valid when the read-only operation is moved to the front.
     fn answered_next(
         &mut self,
-        place: &Place,
+        place: &SearchState,
         state: &Rc<State>,
         used: &Rc<Used>,
-        left: &mut Vec<(Place, Rc<Used>)>,
+        left: &mut Vec<(SearchState, Rc<Used>)>,
     ) -> bool {
         let Some(open) = self.open.get(place.next) else { return true };
         for position in open.iter().copied().filter(|position| !place.ahead.contains(position)) {
@@ -446,7 +446,7 @@ impl<'a> Search<'a> {
     }
 
     /// Whether `action`, which leads to `place`, overwrites a value that a remaining read needs.
-    fn loses(&self, before: &State, action: &Action, place: &Place, used: &Used) -> bool {
+    fn loses(&self, before: &State, action: &Action, place: &SearchState, used: &Used) -> bool {
         action.keys().into_iter().any(|key| {
             let held = before.get(key);
             let stays = |held: &Cell| place.state.get(key).is_some_and(|cell| cell.value == held.value);
@@ -455,7 +455,7 @@ impl<'a> Search<'a> {
     }
 
     /// Whether a remaining read returns the value in `held`, and no remaining operation can write that value again.
-    fn must_stay(&self, key: &Key, held: &Cell, place: &Place, used: &Used) -> bool {
+    fn must_stay(&self, key: &Key, held: &Cell, place: &SearchState, used: &Used) -> bool {
         let left = |writer| match writer {
             Writer::Answered(position) => !place.is_linearized(position),
             Writer::Unknown(kind) => self.unknown[kind].any_left(used),
@@ -468,7 +468,7 @@ impl<'a> Search<'a> {
     fn one_more_unknown(&mut self, stage: &mut Stage) {
         let mut reached: BTreeMap<State, Vec<Rc<Used>>> = BTreeMap::new();
         for (state, used) in std::mem::take(&mut stage.unknown) {
-            let place = Place { state, ..stage.place.clone() };
+            let place = SearchState { state, ..stage.place.clone() };
             for (after, number) in self.unknown_next(&place, &used) {
                 let sets = reached.entry(after).or_default();
                 let mut used = Used::clone(&used);
@@ -480,7 +480,7 @@ impl<'a> Search<'a> {
         }
         let mut left = Vec::new();
         for (state, sets) in reached {
-            let place = Place { state: Rc::new(state), ..stage.place.clone() };
+            let place = SearchState { state: Rc::new(state), ..stage.place.clone() };
             for used in sets {
                 let before = self.visited.entry(place.clone()).or_default();
                 if before.iter().any(|earlier| earlier.is_subset(&used)) {
@@ -499,7 +499,7 @@ impl<'a> Search<'a> {
 
     /// Returns the resulting state and the number of each unknown operation that may come next. Writes whose values no remaining read
     /// returns are interchangeable, so only one of them is tried.
-    fn unknown_next(&mut self, place: &Place, used: &Used) -> Vec<(State, usize)> {
+    fn unknown_next(&mut self, place: &SearchState, used: &Used) -> Vec<(State, usize)> {
         let end = self.answered[place.next].end;
         let stay = |(key, held): &(&Key, &Cell)| self.must_stay(key, held, place, used);
         let bound: Vec<&Key> = place.state.iter().filter(stay).map(|(key, _)| key).collect();
@@ -526,7 +526,7 @@ impl<'a> Search<'a> {
     }
 
     /// Whether no remaining read returns the value that `action` writes.
-    fn is_spent(&self, action: &Action, place: &Place) -> bool {
+    fn is_spent(&self, action: &Action, place: &SearchState) -> bool {
         let (Action::Put { key, value } | Action::Update { key, value }) = action else { return false };
         self.needed.readers(key, value).iter().rev().all(|reader| place.is_linearized(*reader))
     }
@@ -534,7 +534,7 @@ impl<'a> Search<'a> {
     /// Whether the search can continue after a write with an unknown outcome. The written value may have to stay until it is read. If the
     /// next operation completes before any such read begins, that operation sees the value. Its answer must then match the value, and it must
     /// not overwrite the value.
-    fn can_continue(&self, action: &Action, state: &State, place: &Place, used: &Used) -> bool {
+    fn can_continue(&self, action: &Action, state: &State, place: &SearchState, used: &Used) -> bool {
         let (Action::Put { key, value } | Action::Update { key, value }) = action else { return true };
         let first = &self.answered[place.next];
         let Some(held) = state.get(key).filter(|held| held.value == *value) else { return true };

@@ -50,7 +50,7 @@ pub enum PairEvent {
 }
 
 #[derive(Default)]
-pub struct Pair {
+pub struct PairSimulation {
     bucket: Bucket,
     backups: Vec<Backup>,
     latest: Option<Latest>,
@@ -105,9 +105,9 @@ impl Profile {
     }
 }
 
-impl Pair {
-    pub fn new(profile: &Profile) -> Pair {
-        let mut pair = Pair { faults: faults::draw(profile.seed), ..Pair::default() };
+impl PairSimulation {
+    pub fn new(profile: &Profile) -> PairSimulation {
+        let mut pair = PairSimulation { faults: faults::draw(profile.seed), ..PairSimulation::default() };
         let ignores_condition = Random::of(profile.seed, "bucket").chance(150);
         pair.bucket.ignores_condition = ignores_condition && !profile.single_failures;
         pair

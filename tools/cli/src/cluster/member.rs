@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use base::exit_code;
 use client::{Address, Client};
-use health::{Finding, Kind, Pair, Voters};
+use health::{Finding, Kind, PairStatus, Voters};
 use protocol::NodeId;
 use protocol::format::Member;
 use protocol::members::{MemberAction, MemberChange, MemberState, Members, Vote, WaitingNode};
@@ -188,8 +188,8 @@ impl Cluster {
         Voters::of(&self.rows, &self.members)
     }
 
-    fn pair(&self) -> Option<Pair> {
-        Pair::of(&self.rows)
+    fn pair(&self) -> Option<PairStatus> {
+        PairStatus::of(&self.rows)
     }
 
     /// Returns the problems of a pair, each after a line break.

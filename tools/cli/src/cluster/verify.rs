@@ -30,7 +30,7 @@ struct Node {
 
 /// The result of the comparison for one node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Finding {
+enum DigestCheck {
     Equal,
     Differs,
     /// No other node has reported a digest for the index.
@@ -46,7 +46,7 @@ enum Finding {
 /// The nodes' states at one index.
 struct Comparison {
     index: Option<u64>,
-    findings: Vec<Finding>,
+    checks: Vec<DigestCheck>,
 }
 
 /// Polls all nodes until every node that answers has reported a digest for a common index, or until the timeout.
@@ -57,7 +57,7 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, only_known: bool) -> R
         let reports = status::survey(client, "verify")?;
         nodes = seen(nodes, status::rows(&reports, only_known));
         let compared = compare(&nodes);
-        if compared.findings.contains(&Finding::Late) && Instant::now() < deadline {
+        if compared.checks.contains(&DigestCheck::Late) && Instant::now() < deadline {
             std::thread::sleep(PAUSE);
             continue;
         }
@@ -96,31 +96,31 @@ fn compare(nodes: &[Node]) -> Comparison {
         let count = digests.iter().filter(|digest| **digest == wanted).count();
         count > nodes.len() / 2 || count == digests.len()
     };
-    let finding = |node: &Node| match (&node.row.status, digest(node)) {
-        (None, _) if node.row.denied.is_some() => Finding::Denied,
-        (None, _) => Finding::Silent,
-        (_, Some(_)) if digests.len() == 1 && nodes.len() > 1 => Finding::Alone,
-        (_, Some(digest)) if is_right(digest) => Finding::Equal,
-        (_, Some(_)) => Finding::Differs,
-        (_, None) => Finding::Late,
+    let check = |node: &Node| match (&node.row.status, digest(node)) {
+        (None, _) if node.row.denied.is_some() => DigestCheck::Denied,
+        (None, _) => DigestCheck::Silent,
+        (_, Some(_)) if digests.len() == 1 && nodes.len() > 1 => DigestCheck::Alone,
+        (_, Some(digest)) if is_right(digest) => DigestCheck::Equal,
+        (_, Some(_)) => DigestCheck::Differs,
+        (_, None) => DigestCheck::Late,
     };
-    Comparison { index, findings: nodes.iter().map(finding).collect() }
+    Comparison { index, checks: nodes.iter().map(check).collect() }
 }
 
 impl Comparison {
     /// All nodes were compared, and none differs.
     fn is_equal(&self) -> bool {
-        self.findings.iter().all(|finding| *finding == Finding::Equal)
+        self.checks.iter().all(|check| *check == DigestCheck::Equal)
     }
 
     fn headline(&self, nodes: &[Node]) -> String {
         let index = self.index.unwrap_or(0);
-        let differ = nodes.iter().zip(&self.findings).filter(|(_, finding)| **finding == Finding::Differs);
+        let differ = nodes.iter().zip(&self.checks).filter(|(_, check)| **check == DigestCheck::Differs);
         let names: Vec<String> = differ.map(|(node, _)| node.row.name()).collect();
         match names.as_slice() {
             _ if self.is_equal() => format!("all states are equal at index {index}"),
             [] => "not all nodes could be compared".to_owned(),
-            _ if !self.findings.contains(&Finding::Equal) => {
+            _ if !self.checks.contains(&DigestCheck::Equal) => {
                 format!("the states differ at index {index}, and no majority agrees")
             }
             [name] => format!("node {name} differs from the majority at index {index}"),
@@ -129,7 +129,7 @@ impl Comparison {
     }
 }
 
-impl Finding {
+impl DigestCheck {
     /// Returns the name used in JSON output.
     fn name(self) -> &'static str {
         match self {
@@ -155,26 +155,26 @@ impl Finding {
 }
 
 fn text(nodes: &[Node], compared: &Comparison) -> String {
-    let cells = |(node, finding): (&Node, &Finding)| {
+    let cells = |(node, check): (&Node, &DigestCheck)| {
         let shown = compared.index.and_then(|index| Some((index, node.digests.get(&index)?)));
         vec![
             node.row.id.map_or_else(|| "?".to_owned(), |id| id.to_string()),
             shown.map_or_else(|| "-".to_owned(), |(index, _)| index.to_string()),
             shown.map_or_else(|| "-".to_owned(), |(_, digest)| hexadecimal(*digest)),
-            finding.words().to_owned(),
+            check.words().to_owned(),
         ]
     };
-    let rows: Vec<Vec<String>> = nodes.iter().zip(&compared.findings).map(cells).collect();
+    let rows: Vec<Vec<String>> = nodes.iter().zip(&compared.checks).map(cells).collect();
     let table = table::render(&["node", "index", "digest", "state"], &[0, 1], &rows);
     format!("{}\n{}", compared.headline(nodes), table.trim_end())
 }
 
 fn as_json(nodes: &[Node], compared: &Comparison) -> Value {
-    let node = |(node, finding): (&Node, &Finding)| {
+    let node = |(node, check): (&Node, &DigestCheck)| {
         let digest = compared.index.and_then(|index| node.digests.get(&index)).map(|digest| hexadecimal(*digest));
-        json!({ "id": node.row.id, "address": node.row.address, "digest": digest, "state": finding.name() })
+        json!({ "id": node.row.id, "address": node.row.address, "digest": digest, "state": check.name() })
     };
-    let list: Vec<Value> = nodes.iter().zip(&compared.findings).map(node).collect();
+    let list: Vec<Value> = nodes.iter().zip(&compared.checks).map(node).collect();
     json!({ "schema": SCHEMA, "equal": compared.is_equal(), "index": compared.index, "nodes": list })
 }
 
@@ -204,7 +204,7 @@ mod tests {
     fn said(nodes: &[Node]) -> (String, Vec<&'static str>) {
         let compared = compare(nodes);
         assert!(text(nodes, &compared).lines().all(|line| line.chars().count() <= 80));
-        (compared.headline(nodes), compared.findings.iter().map(|finding| finding.name()).collect())
+        (compared.headline(nodes), compared.checks.iter().map(|check| check.name()).collect())
     }
 
     #[test]

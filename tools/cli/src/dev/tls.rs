@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use crate::output::report::Report;
-use crate::security::certificate::files::{Existing, Pair};
+use crate::security::certificate::files::{CertificatePaths, Existing};
 use crate::security::certificate::issue::{self, Holder};
 use crate::security::certificate::{CA_DAYS, CLUSTER_NAME, LOOPBACK};
 
@@ -46,6 +46,6 @@ pub(super) fn remove(dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
-fn pairs(dir: &Path) -> (Pair, Pair) {
-    (Pair::ca(&dir.join(DIR)), Pair::of(&dir.join(DIR), NODE))
+fn pairs(dir: &Path) -> (CertificatePaths, CertificatePaths) {
+    (CertificatePaths::ca(&dir.join(DIR)), CertificatePaths::of(&dir.join(DIR), NODE))
 }

@@ -20,7 +20,7 @@ use crate::output;
 use crate::output::progress::bar;
 use crate::output::report::Report;
 use crate::security::denied;
-use crate::transfer::records::{self, Fault, FaultKind, Form, Input, Pair, Record};
+use crate::transfer::records::{self, Fault, FaultKind, Form, Input, KeyValue, Record};
 use crate::{long_values, text};
 
 /// The maximum number of records in flight.
@@ -154,7 +154,7 @@ impl Import<'_> {
         let import = RefCell::new(&mut *self);
         let ahead = Ahead { chunks, chunk: Cursor::default(), import: &import };
         let mut take = |record| match record {
-            Record::Pair(pair) => import.borrow_mut().write(&pair).map_err(|error| error.to_string()),
+            Record::KeyValue(pair) => import.borrow_mut().write(&pair).map_err(|error| error.to_string()),
             Record::Skipped => {
                 import.borrow_mut().tally.skipped += 1;
                 Ok(())
@@ -174,7 +174,7 @@ impl Import<'_> {
     }
 
     /// Sends a record as soon as the in-flight limits allow. Fails if the import has been aborted.
-    fn write(&mut self, pair: &Pair) -> io::Result<()> {
+    fn write(&mut self, pair: &KeyValue) -> io::Result<()> {
         while !self.in_flight.has_capacity(&pair.key, pair.value.len()) && !self.has_ended() {
             self.settle();
         }
@@ -190,7 +190,7 @@ impl Import<'_> {
         self.tally.failed.is_some() || self.broken.is_some()
     }
 
-    fn send(&mut self, number: u64, pair: &Pair) {
+    fn send(&mut self, number: u64, pair: &KeyValue) {
         let (key, value) = (pair.key.as_slice(), pair.value.as_slice());
         let operation = if self.creates { Operation::Put { key, value } } else { Operation::Update { key, value } };
         let mut builder = TransactionBuilder::default();

@@ -48,7 +48,7 @@ pub use backup::{BackupKeys, OpenBackup};
 use cluster::{Cluster, Remote};
 use console::{Console, Terminal};
 use origin::Origin;
-use plan::{Place, SavedPlan, Spool, Tally};
+use plan::{PlanPaths, SavedPlan, Spool, Tally};
 use planner::Planner;
 use target::Target;
 use view::View;
@@ -231,9 +231,9 @@ fn undo(
     // Every later change counts as one after the plan. A plan from a backup needs no history.
     let history = cluster.history().map_err(|error| Report::of(&error, "history"))?;
     let origin = Origin::of(cluster, arguments, selection)?;
-    let place = Place::of(arguments.plan.as_deref(), &origin);
+    let paths = PlanPaths::of(arguments.plan.as_deref(), &origin);
     let mut undo = Undo { cluster, view: View::new(console, arguments.dry_run), arguments, selection };
-    match SavedPlan::open(&place)? {
+    match SavedPlan::open(&paths)? {
         Some(plan) if !arguments.replan => undo.continue_plan(plan, &origin),
         None if arguments.continues => {
             let hint = "repeat its words exactly, also --plan; or leave --continue out to plan anew";
@@ -241,7 +241,7 @@ fn undo(
         }
         dropped => {
             dropped.as_ref().map(|plan| origin.check_same_command(plan)).transpose()?;
-            undo.begin(&place, origin, &history, dropped, open_backup)
+            undo.begin(&paths, origin, &history, dropped, open_backup)
         }
     }
 }
@@ -250,15 +250,15 @@ impl Undo<'_> {
     /// Makes a plan and applies it. The plan that it replaces stays until the user has agreed.
     fn begin(
         &mut self,
-        place: &Place,
+        paths: &PlanPaths,
         origin: Origin,
         history: &HistoryStatus,
         dropped: Option<SavedPlan>,
         open_backup: OpenBackup,
     ) -> Result<u8, Report> {
         let target = Target::of(self.cluster, self.arguments, self.selection, history)?;
-        let spool = if self.arguments.dry_run { Spool::without_file() } else { Spool::beside(place)? };
-        let spool = Planner::new(self, spool)?.run(&target, open_backup, &place.scratch())?;
+        let spool = if self.arguments.dry_run { Spool::without_file() } else { Spool::beside(paths)? };
+        let spool = Planner::new(self, spool)?.run(&target, open_backup, &paths.scratch())?;
         // An archive only serves the plan. If the cluster has no history, none can be expected for the later changes.
         self.cluster.end_planning();
         let lacks_history = self.arguments.backup.is_some() && !self.cluster.history().map_err(failed)?.is_on;
@@ -275,7 +275,7 @@ impl Undo<'_> {
         if tally.writes() == 0 {
             return self.view.done(&tally, &apply::Applied::default());
         }
-        let plan = spool.save(place, &origin.resolved_to(&target), tally)?;
+        let plan = spool.save(paths, &origin.resolved_to(&target), tally)?;
         Applier::new(self, plan).run()
     }
 

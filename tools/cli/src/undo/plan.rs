@@ -109,7 +109,7 @@ pub(super) struct Done {
 }
 
 /// Where the plan of a command is kept.
-pub(super) struct Place {
+pub(super) struct PlanPaths {
     /// `None` if the user has no home directory.
     path: Option<PathBuf>,
     /// The place at which an earlier version has kept the plan of the same command.
@@ -208,13 +208,13 @@ impl Write {
     }
 }
 
-impl Place {
-    pub(super) fn of(typed: Option<&Path>, origin: &Origin) -> Place {
+impl PlanPaths {
+    pub(super) fn of(typed: Option<&Path>, origin: &Origin) -> PlanPaths {
         let absolute = |name| std::env::var_os(name).map(PathBuf::from).filter(|dir| dir.is_absolute());
         let state = || absolute("XDG_STATE_HOME").or_else(|| Some(absolute("HOME")?.join(".local/state")));
-        let place = |name| typed.map(Path::to_owned).or_else(|| Some(state()?.join("raftkv").join(name)));
-        let [path, former] = origin.file_names().map(place);
-        Place { path, former }
+        let path_of = |name| typed.map(Path::to_owned).or_else(|| Some(state()?.join("raftkv").join(name)));
+        let [path, former] = origin.file_names().map(path_of);
+        PlanPaths { path, former }
     }
 
     /// A directory for temporary files.
@@ -256,9 +256,9 @@ impl Spool {
         }
     }
 
-    pub(super) fn beside(place: &Place) -> Result<Spool, Report> {
+    pub(super) fn beside(paths: &PlanPaths) -> Result<Spool, Report> {
         let nameless = || -> Result<BufWriter<File>, Report> {
-            let (file, path) = place.create_temporary()?;
+            let (file, path) = paths.create_temporary()?;
             std::fs::remove_file(path).map_err(not_saved)?;
             Ok(BufWriter::with_capacity(BUFFER_BYTES, file))
         };
@@ -295,9 +295,9 @@ impl Spool {
     }
 
     /// Makes the plan durable under its name.
-    pub(super) fn save(self, place: &Place, origin: &Origin, tally: Tally) -> Result<SavedPlan, Report> {
-        let (file, partial) = place.create_temporary()?;
-        let path = place.path()?;
+    pub(super) fn save(self, paths: &PlanPaths, origin: &Origin, tally: Tally) -> Result<SavedPlan, Report> {
+        let (file, partial) = paths.create_temporary()?;
+        let path = paths.path()?;
         // Another run of the same command may have begun while the user was reading the preview.
         if path.exists() {
             let _ = std::fs::remove_file(&partial);
@@ -314,7 +314,7 @@ impl Spool {
             let _ = std::fs::remove_file(&partial);
             return Err(not_saved(format!("{}: {error}", path.display())));
         }
-        let plan = SavedPlan::open(place)?.ok_or_else(|| not_saved("its file has disappeared"))?;
+        let plan = SavedPlan::open(paths)?.ok_or_else(|| not_saved("its file has disappeared"))?;
         Ok(SavedPlan { is_resumed: false, ..plan })
     }
 
@@ -343,8 +343,8 @@ impl Spool {
 
 impl SavedPlan {
     /// Opens the plan that an earlier run of the same command has left, if there is one.
-    pub(super) fn open(place: &Place) -> Result<Option<SavedPlan>, Report> {
-        let Some(path) = [&place.path, &place.former].into_iter().flatten().find(|path| path.exists()) else {
+    pub(super) fn open(paths: &PlanPaths) -> Result<Option<SavedPlan>, Report> {
+        let Some(path) = [&paths.path, &paths.former].into_iter().flatten().find(|path| path.exists()) else {
             return Ok(None);
         };
         let file = match OpenOptions::new().read(true).write(true).open(path) {

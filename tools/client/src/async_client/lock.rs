@@ -12,7 +12,7 @@ use super::leased_key::LeasedKey;
 use super::{AsyncClient, AsyncLease};
 use crate::background::{Observed, race, unless};
 use crate::coordination::POLL_INTERVAL;
-use crate::coordination::contenders::{self, Guard, Place, taken};
+use crate::coordination::contenders::{self, Guard, PlaceInLine, taken};
 use crate::coordination::safe_time::lost;
 use crate::error::Error;
 use crate::text::Text;
@@ -108,9 +108,9 @@ impl AsyncLease {
         let token = key.create(contenders::queue_up(key.key(), value, self.id())).await?.ok_or_else(taken)?;
         loop {
             let waited = match contenders::place(&mut client, name, self.id(), token).await {
-                Ok(Place::First(own_key)) => return Ok(Some(AsyncLock::new(key, token, own_key))),
-                Ok(Place::Behind(before)) => unless(give_up.as_mut(), client.wait_for_change(before)).await,
-                Ok(Place::Gone) => return Err(lost()),
+                Ok(PlaceInLine::First(own_key)) => return Ok(Some(AsyncLock::new(key, token, own_key))),
+                Ok(PlaceInLine::Behind(before)) => unless(give_up.as_mut(), client.wait_for_change(before)).await,
+                Ok(PlaceInLine::Gone) => return Err(lost()),
                 Err(error) => Some(Err(error)),
             };
             match waited {

@@ -66,7 +66,7 @@ pub(super) struct Watches {
 struct Watch {
     cursor: Cursor,
     feed: Feed,
-    place: Place,
+    state: WatchState,
     /// Whether the last reset did not fit into the feed, and has not been completed since.
     needs_whole: bool,
     /// Whether the task has received an [`Event::Complete`] for all its events.
@@ -77,7 +77,7 @@ struct Watch {
 }
 
 #[derive(Clone, Copy)]
-enum Place {
+enum WatchState {
     /// The watch is in `waiting` with this time.
     Waiting(Duration),
     Paused,
@@ -106,11 +106,11 @@ impl Watches {
         match command {
             Command::Start(.., feed) if self.is_closed => feed.fail(closed()),
             Command::Start(id, cursor, feed) => {
-                let place = Place::Paused;
+                let state = WatchState::Paused;
                 let watch = Watch {
                     cursor,
                     feed,
-                    place,
+                    state,
                     needs_whole: false,
                     is_complete: false,
                     has_begun: false,
@@ -119,9 +119,9 @@ impl Watches {
                 self.all.insert(id, watch);
                 self.wait(id, Duration::ZERO);
             }
-            Command::Resume(id) => match self.all.get(&id).map(|watch| watch.place) {
-                Some(Place::Paused) => self.wait(id, Duration::ZERO),
-                Some(Place::On { connection, .. }) if self.connections[connection].sharing == Sharing::Blocked => {
+            Command::Resume(id) => match self.all.get(&id).map(|watch| watch.state) {
+                Some(WatchState::Paused) => self.wait(id, Duration::ZERO),
+                Some(WatchState::On { connection, .. }) if self.connections[connection].sharing == Sharing::Blocked => {
                     self.connections[connection].sharing = Sharing::Reserved;
                     self.connections[connection].last_received = uptime();
                 }
@@ -314,7 +314,7 @@ impl Watches {
             let Some((key, connection)) = admitting else { return false };
             waiting.pop_first();
             let watch = self.all.get_mut(&id).expect("a stopped watch does not wait");
-            watch.place = Place::On { connection: key, request: connection.start(id, &mut watch.cursor, now) };
+            watch.state = WatchState::On { connection: key, request: connection.start(id, &mut watch.cursor, now) };
             if needs_whole {
                 connection.sharing = Sharing::Reserved;
             }
@@ -325,17 +325,17 @@ impl Watches {
     /// Makes a watch that is on no connection wait for a place from `time` on.
     fn wait(&mut self, id: WatchId, time: Duration) {
         let watch = self.all.get_mut(&id).expect("only a known watch waits");
-        watch.place = Place::Waiting(time);
+        watch.state = WatchState::Waiting(time);
         self.waiting[usize::from(watch.needs_whole)].insert((time, id));
     }
 
     /// Forgets a watch, and cancels it at its node.
     fn stop(&mut self, id: WatchId) -> Option<Feed> {
         let watch = self.all.remove(&id)?;
-        match watch.place {
-            Place::Waiting(time) => drop(self.waiting[usize::from(watch.needs_whole)].remove(&(time, id))),
-            Place::On { connection, request } => self.connections[connection].cancel(request),
-            Place::Paused => {}
+        match watch.state {
+            WatchState::Waiting(time) => drop(self.waiting[usize::from(watch.needs_whole)].remove(&(time, id))),
+            WatchState::On { connection, request } => self.connections[connection].cancel(request),
+            WatchState::Paused => {}
         }
         Some(watch.feed)
     }
@@ -378,7 +378,7 @@ impl Watch {
             connection.sharing = Sharing::Blocked;
         } else if is_full {
             connection.cancel(request);
-            self.place = Place::Paused;
+            self.state = WatchState::Paused;
         }
     }
 

@@ -32,7 +32,7 @@ const SEARCH_GROWTH: u64 = 16;
 
 /// A contender's place in the line, with the watch that reports when the place may have changed.
 #[derive(Debug)]
-pub(crate) enum Place {
+pub(crate) enum PlaceInLine {
     /// The contender holds the lock, and watches its own key.
     First(WatchOptions),
     /// The contender waits, and watches the key of an older one.
@@ -84,12 +84,12 @@ pub(crate) async fn place(
     name: &[u8],
     lease: SessionId,
     token: Index,
-) -> Result<Place, Error> {
+) -> Result<PlaceInLine, Error> {
     let key = locks::key(name, lease);
     let (from, to) = locks::range(name);
     let line = ScanOptions { from, to, keys_only: true, ..ScanOptions::default() };
     if let Some(revision) = revision_if_oldest(caller, &line, &key, token).await? {
-        return Ok(Place::First(watch_of(&key, revision)));
+        return Ok(PlaceInLine::First(watch_of(&key, revision)));
     }
     let (head, revision) = scan_all(caller, ScanOptions { limit: SHORT_LINE_KEYS + 1, ..line.clone() }, None).await?;
     if head.len() as u64 <= SHORT_LINE_KEYS {
@@ -104,8 +104,8 @@ pub(crate) async fn place(
             scan_all(caller, ScanOptions { from, to: key_after(&key), ..line.clone() }, None).await?;
         match place_among(&contenders(caller, name, near).await?, &key, token, revision) {
             // A part of the line does not show that no contender is older.
-            Place::First(_) if is_last => break,
-            Place::First(_) => {}
+            PlaceInLine::First(_) if is_last => break,
+            PlaceInLine::First(_) => {}
             place => return Ok(place),
         }
     }
@@ -150,13 +150,13 @@ async fn revision_if_oldest(
 }
 
 /// Returns the place of a contender among `contenders`, which were read at `revision` from a range with its key.
-fn place_among(contenders: &[ScanItem], key: &[u8], token: Index, revision: Index) -> Place {
+fn place_among(contenders: &[ScanItem], key: &[u8], token: Index, revision: Index) -> PlaceInLine {
     if !contenders.iter().any(|item| item.key == key && item.entry.create_revision == token) {
-        return Place::Gone;
+        return PlaceInLine::Gone;
     }
     match contenders.iter().rfind(|item| item.entry.create_revision < token) {
-        Some(before) => Place::Behind(watch_of(&before.key, revision)),
-        None => Place::First(watch_of(key, revision)),
+        Some(before) => PlaceInLine::Behind(watch_of(&before.key, revision)),
+        None => PlaceInLine::First(watch_of(key, revision)),
     }
 }
 

@@ -161,7 +161,7 @@ fn as_json(rows: &[Row]) -> Value {
 
 /// Adds the field `witness` to a report, if the cluster has one.
 pub(crate) fn with_witness(mut object: Value, rows: &[Row]) -> Value {
-    if let Some(pair) = health::Pair::of(rows) {
+    if let Some(pair) = health::PairStatus::of(rows) {
         object["witness"] = json!(pair);
     }
     object

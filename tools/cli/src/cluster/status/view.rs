@@ -26,7 +26,7 @@ pub(super) fn text(rows: &[Row], colour: bool) -> String {
     };
     let lags = health::archive_lags(rows).into_iter().filter(|(name, lag)| health::stale_archive(name, *lag).is_none());
     let archives = lags.map(|(name, lag)| format!("\n\nthe archive {name} is {} behind", uptime(lag * 1_000)));
-    let witness = health::Pair::of(rows).map(|pair| format!("\n\n{}", wrap(&pair.line())));
+    let witness = health::PairStatus::of(rows).map(|pair| format!("\n\n{}", wrap(&pair.line())));
     let more: String = witness.into_iter().chain(memory(rows)).chain(archives).chain(first_expiry(rows)).collect();
     format!("{headline}\n{}{more}", nodes(rows).trim_end())
 }

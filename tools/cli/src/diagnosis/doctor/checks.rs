@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use client::HistoryStatus;
-use diagnostics::{Fitness, Machine, Percentiles, Unsupported};
+use diagnostics::{DoctorFacts, Machine, Percentiles, Unsupported};
 use serde::{Serialize, Serializer};
 
 use crate::cluster::status::Row;
@@ -100,7 +100,7 @@ pub(super) fn of_statuses(nodes: &[Row]) -> Vec<Check> {
 
 /// Checks a cluster of fewer than three voters.
 fn redundancy(nodes: &[Row]) -> Option<Check> {
-    let pair = health::Pair::of(nodes);
+    let pair = health::PairStatus::of(nodes);
     let listed = nodes.iter().filter(|node| node.id.is_some() && node.role() != "learner").count();
     let remedy = match (pair.as_ref().map_or(listed, |pair| pair.voters), pair) {
         (3.., _) => return None,
@@ -113,7 +113,7 @@ fn redundancy(nodes: &[Row]) -> Option<Check> {
 }
 
 /// Says how far back an undo can go. History is optional, so a cluster without it passes too.
-pub(super) fn history(history: HistoryStatus, nodes: &[(u32, Fitness)]) -> Check {
+pub(super) fn history(history: HistoryStatus, nodes: &[(u32, DoctorFacts)]) -> Check {
     let text = if history.is_on {
         let reach = crate::cluster::status::span(history.seconds.saturating_mul(1_000));
         let limit = retention(nodes).map(|kept| format!("; --auto-compaction-retention limits that to {kept}"));
@@ -125,20 +125,19 @@ pub(super) fn history(history: HistoryStatus, nodes: &[(u32, Fitness)]) -> Check
 }
 
 /// The shortest retention of etcd's auto-compaction, since any node may come to lead.
-fn retention(nodes: &[(u32, Fitness)]) -> Option<String> {
+fn retention(nodes: &[(u32, DoctorFacts)]) -> Option<String> {
     let age_ms = nodes.iter().filter_map(|(_, node)| node.retention_ms).min();
     let revisions = nodes.iter().filter_map(|(_, node)| node.retention_revisions).min();
     age_ms.map(crate::cluster::status::span).or_else(|| revisions.map(|count| format!("{count} revisions")))
 }
 
-pub(super) fn of_nodes(nodes: &[(u32, Fitness)]) -> Vec<Check> {
-    let of_node = |(node, fitness): &(u32, Fitness)| {
-        let checks =
-            of_machine(&fitness.machine, Some(fitness)).into_iter().chain(round_trips(fitness)).chain(clocks(fitness));
+pub(super) fn of_nodes(nodes: &[(u32, DoctorFacts)]) -> Vec<Check> {
+    let of_node = |(node, facts): &(u32, DoctorFacts)| {
+        let checks = of_machine(&facts.machine, Some(facts)).into_iter().chain(round_trips(facts)).chain(clocks(facts));
         let node = Some(*node);
         checks
-            .chain(certificate(fitness))
-            .chain(fitness.unsupported.iter().map(unsupported))
+            .chain(certificate(facts))
+            .chain(facts.unsupported.iter().map(unsupported))
             .map(move |check| Check { node, ..check })
             .collect::<Vec<_>>()
     };
@@ -146,7 +145,7 @@ pub(super) fn of_nodes(nodes: &[(u32, Fitness)]) -> Vec<Check> {
 }
 
 /// Checks a machine, with the facts about its node if it runs one.
-pub(super) fn of_machine(machine: &Machine, node: Option<&Fitness>) -> Vec<Check> {
+pub(super) fn of_machine(machine: &Machine, node: Option<&DoctorFacts>) -> Vec<Check> {
     let timeout_ms = node.map_or(DEFAULT_ELECTION_TIMEOUT_MS, |node| node.election_timeout_ms);
     let sync = machine.sync_us.map(|latency| sync_latency(latency, timeout_ms));
     sync.into_iter().chain([file_system(machine), open_files(machine, node), memory(machine, node)]).collect()
@@ -180,7 +179,7 @@ fn file_system(machine: &Machine) -> Check {
         .ranked(-(machine.disk_free_bytes.unwrap_or(0) as f64))
 }
 
-fn open_files(machine: &Machine, node: Option<&Fitness>) -> Check {
+fn open_files(machine: &Machine, node: Option<&DoctorFacts>) -> Check {
     let (limit, clients) = (machine.open_files_max, node.map(|node| node.client_connections));
     let used = clients.unwrap_or(0) as f64 / limit.max(1) as f64;
     let text = format!(
@@ -191,7 +190,7 @@ fn open_files(machine: &Machine, node: Option<&Fitness>) -> Check {
     Check::new("open files", Severity::of(limit < 1_024, limit < 4_096 || used > 0.8), text, remedy).ranked(used)
 }
 
-fn memory(machine: &Machine, node: Option<&Fitness>) -> Check {
+fn memory(machine: &Machine, node: Option<&DoctorFacts>) -> Check {
     let check = |result, text: String, remedy| Check::new("memory", result, text, remedy);
     match (machine.memory_bytes, node) {
         (None, _) => {
@@ -202,7 +201,7 @@ fn memory(machine: &Machine, node: Option<&Fitness>) -> Check {
             format!("the limit is {}", terminal::size(limit)),
             "a node needs 128 MiB or more",
         ),
-        (Some(limit), Some(Fitness { state_bytes_max, .. })) if *state_bytes_max >= limit => {
+        (Some(limit), Some(DoctorFacts { state_bytes_max, .. })) if *state_bytes_max >= limit => {
             let text = format!(
                 "state-bytes-max is {}, but the process may use only {}",
                 terminal::size(*state_bytes_max),
@@ -228,7 +227,7 @@ fn memory(machine: &Machine, node: Option<&Fitness>) -> Check {
     }
 }
 
-fn round_trips(node: &Fitness) -> Option<Check> {
+fn round_trips(node: &DoctorFacts) -> Option<Check> {
     let farthest = node.peers.iter().max_by_key(|peer| peer.round_trip_us)?;
     let share = farthest.round_trip_us as f64 / (node.election_timeout_ms.max(1) as f64 * 1e3);
     let text = format!(
@@ -241,7 +240,7 @@ fn round_trips(node: &Fitness) -> Option<Check> {
     Some(Check::new("round trips", Severity::of(share > 0.1, share > 0.05), text, remedy).ranked(share))
 }
 
-fn clocks(node: &Fitness) -> Option<Check> {
+fn clocks(node: &DoctorFacts) -> Option<Check> {
     // The other clock was read at some time during the round trip.
     let certain = |peer: &&diagnostics::PeerDistance| {
         peer.clock_ahead_ms.unsigned_abs().saturating_sub(peer.round_trip_us / 2_000)
@@ -257,7 +256,7 @@ fn clocks(node: &Fitness) -> Option<Check> {
     Some(Check::new("clocks", Severity::of(ms > 60_000, ms > 1_000), text, remedy).ranked(ms as f64))
 }
 
-fn certificate(node: &Fitness) -> Option<Check> {
+fn certificate(node: &DoctorFacts) -> Option<Check> {
     let seconds = node.certificate_seconds_left?;
     let text = match seconds {
         ..=0 => "the certificate or its CA has expired".to_owned(),
@@ -283,11 +282,11 @@ fn unsupported(Unsupported { subject, count, age_ms, client }: &Unsupported) -> 
 }
 
 /// Compares the settings that the health model does not.
-fn settings(nodes: &[(u32, Fitness)]) -> Vec<Check> {
+fn settings(nodes: &[(u32, DoctorFacts)]) -> Vec<Check> {
     let limits = || nodes.iter().map(|(_, node)| node.state_bytes_max);
     // By default that limit follows the memory, which differs a little even between equal machines.
     let are_limits_close = limits().min().zip(limits().max()).is_none_or(|(least, most)| least >= most / 10 * 9);
-    let of = |value: fn(&Fitness) -> String| groups(nodes.iter().map(|(id, node)| (*id, value(node))));
+    let of = |value: fn(&DoctorFacts) -> String| groups(nodes.iter().map(|(id, node)| (*id, value(node))));
     let values = [
         ("election-timeout", of(|node| format!("{} ms", node.election_timeout_ms))),
         ("heartbeat", of(|node| format!("{} ms", node.heartbeat_ms))),
@@ -325,8 +324,8 @@ mod tests {
     use super::Severity::{Problem, Warning};
     use super::*;
 
-    fn fit() -> Fitness {
-        Fitness {
+    fn fit() -> DoctorFacts {
+        DoctorFacts {
             retention_ms: None,
             retention_revisions: None,
             unsupported: Vec::new(),
@@ -351,7 +350,7 @@ mod tests {
         }
     }
 
-    type Fault = fn(&mut Fitness);
+    type Fault = fn(&mut DoctorFacts);
 
     #[test]
     fn each_fault_fails_its_own_check_and_has_a_remedy() {

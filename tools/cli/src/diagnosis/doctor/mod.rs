@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use base::exit_code;
-use diagnostics::{Fitness, Query};
+use diagnostics::{DoctorFacts, Query};
 use serde_json::json;
 
 use crate::args::Globals;
@@ -26,9 +26,9 @@ pub(crate) fn run(globals: &Globals, dir: Option<&Path>) -> Result<ExitCode, Rep
         Some(dir) => checks::of_machine(&machine::measure(dir)?, None),
         None => of_cluster(globals)?,
     };
-    let is_fit = checks.iter().all(|check| check.result != Severity::Problem);
-    output::result(&output::chosen(globals, &view(&checks), &json!({ "ok": is_fit, "checks": checks })))?;
-    Ok(ExitCode::from(if is_fit { exit_code::DONE } else { exit_code::PROBLEMS }))
+    let is_ok = checks.iter().all(|check| check.result != Severity::Problem);
+    output::result(&output::chosen(globals, &view(&checks), &json!({ "ok": is_ok, "checks": checks })))?;
+    Ok(ExitCode::from(if is_ok { exit_code::DONE } else { exit_code::PROBLEMS }))
 }
 
 fn of_cluster(globals: &Globals) -> Result<Vec<Check>, Report> {
@@ -44,8 +44,8 @@ fn of_cluster(globals: &Globals) -> Result<Vec<Check>, Report> {
     let has_socket = nodes.iter().any(|node| client::socket_path(&node.address).is_some());
     let (mut checks, mut facts) = (checks::of_statuses(&nodes), Vec::new());
     for (node, status) in nodes.iter().filter_map(|node| Some((node, node.status.as_ref()?))) {
-        match (Source { client, address: node.address.clone() }).ask::<Fitness>(&Query::Fitness) {
-            Ok(fitness) => facts.push((status.id.0, fitness)),
+        match (Source { client, address: node.address.clone() }).ask::<DoctorFacts>(&Query::DoctorFacts) {
+            Ok(of_node) => facts.push((status.id.0, of_node)),
             // A socket gives access to one machine, so the others stay unchecked.
             Err(report) if report.exit == exit_code::DENIED && !has_socket => return Err(report),
             Err(report) => checks.push(checks::unchecked(status.id.0, report.what, report.hint)),

@@ -19,7 +19,7 @@ use crate::output::report::Report;
 pub(super) const CA: &str = "ca";
 
 /// The paths NAME.crt and NAME.key.
-pub(crate) struct Pair {
+pub(crate) struct CertificatePaths {
     dir: PathBuf,
     pub(crate) certificate: PathBuf,
     pub(crate) key: PathBuf,
@@ -33,7 +33,7 @@ pub(crate) enum Existing {
     Replace,
 }
 
-impl Pair {
+impl CertificatePaths {
     pub(crate) fn of(dir: &Path, name: &str) -> Self {
         let file = |extension| dir.join(format!("{}.{extension}", name.replace('/', "_")));
         Self { dir: dir.to_owned(), certificate: file("crt"), key: file("key") }

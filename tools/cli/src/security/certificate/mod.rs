@@ -18,7 +18,7 @@ use serde_json::json;
 use crate::args::{Globals, directory, examples};
 use crate::output;
 use crate::output::report::Report;
-use files::{Existing, Pair};
+use files::{CertificatePaths, Existing};
 use identity::Certificate;
 use issue::{Holder, Issued};
 use revoke::Stored;
@@ -85,7 +85,7 @@ struct NewArgs {
 pub(crate) fn run(arguments: &CertificateArgs, globals: &Globals) -> Result<ExitCode, Report> {
     match &arguments.verb {
         Verb::NewCa { days } => {
-            let (pair, issued) = (Pair::ca(&arguments.dir), issue::ca(*days)?);
+            let (pair, issued) = (CertificatePaths::ca(&arguments.dir), issue::ca(*days)?);
             pair.write(&issued, Existing::Refuse("a CA is never replaced: choose another --dir"))?;
             let next = "Anyone with ca.key can impersonate any user or node: keep it off the nodes.\n\
                         Next: `raftkv certificate new HOST --node` for each node";
@@ -101,7 +101,7 @@ fn issue_one(new: &NewArgs, dir: &Path, globals: &Globals) -> Result<ExitCode, R
     if name.eq_ignore_ascii_case(files::CA) {
         return Err(Report::usage(format!("`{name}` is reserved for the CA's files")).with_hint("choose another name"));
     }
-    let (ca, pair) = (Pair::ca(dir), Pair::of(dir, name));
+    let (ca, pair) = (CertificatePaths::ca(dir), CertificatePaths::of(dir, name));
     let mut names = if new.node { names_of_node(new)? } else { Vec::new() };
     let mut dropped: Vec<String> = pair.hosts().into_iter().filter(|host| !names.contains(host)).collect();
     // A plain renewal keeps the names at which clients reach the node.
@@ -132,7 +132,7 @@ fn issue_one(new: &NewArgs, dir: &Path, globals: &Globals) -> Result<ExitCode, R
 
 /// Returns the notes for a user that has been removed. The cluster does not know which certificates the CA has issued.
 pub(crate) fn notes_on_removal(user: &str) -> [String; 2] {
-    let file = Pair::of(Path::new("."), user).certificate;
+    let file = CertificatePaths::of(Path::new("."), user).certificate;
     [
         format!("any certificate of {user} stays valid, and would admit a later user of that name"),
         format!("to revoke it, run this in the CA's directory: `raftkv certificate revoke {}`", file.display()),
@@ -151,7 +151,7 @@ fn names_of_node(new: &NewArgs) -> Result<Vec<String>, Report> {
 
 fn print_result(
     globals: &Globals,
-    pair: &Pair,
+    pair: &CertificatePaths,
     issued: &Issued,
     holder: &str,
     names: &[String],

@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use notation::quoted;
 use serde_json::json;
 
-use super::files::Pair;
+use super::files::CertificatePaths;
 use super::identity::{Certificate, Serial};
 use super::issue::Ca;
 use super::list::{self, List};
@@ -25,7 +25,7 @@ pub(super) struct Stored {
 }
 
 pub(super) fn run(named: &Path, dir: &Path, globals: &Globals) -> Result<ExitCode, Report> {
-    let ca = Pair::ca(dir).read_ca()?;
+    let ca = CertificatePaths::ca(dir).read_ca()?;
     let (serial, stored) = find(named, dir, &ca)?;
     if let Some(Stored { path, .. }) = stored.as_ref().filter(|stored| !ca.name.matches(&stored.certificate.issuer)) {
         return Err(Report::usage(format!("{} is not from the CA in {}", path.display(), dir.display()))
@@ -75,7 +75,8 @@ fn find(named: &Path, dir: &Path, ca: &Ca) -> Result<(Serial, Option<Stored>), R
         return Err(Report::usage(why).with_hint(&format!("did you mean `{}`?", command(&path, dir))));
     }
     let Some(serial) = Serial::parse(&text) else {
-        let in_dir = [dir.join(named), Pair::of(dir, &text).certificate].into_iter().find(|path| path.is_file());
+        let in_dir =
+            [dir.join(named), CertificatePaths::of(dir, &text).certificate].into_iter().find(|path| path.is_file());
         let hint = match in_dir {
             Some(path) => format!("did you mean `{}`?", command(&path, dir)),
             None => "name a .crt file, or a hexadecimal serial number; a short number needs the prefix 0x".to_owned(),
@@ -98,7 +99,7 @@ fn issued<'a>(dir: &Path, ca: &'a Ca) -> impl Iterator<Item = Stored> + 'a {
 
 /// Returns a line for each former certificate of the same holder that is still valid. It may be the one that has leaked.
 fn valid_formers(revoked: &Certificate, list: &List, dir: &Path, ca: &Ca) -> Vec<String> {
-    let current = Pair::of(dir, &revoked.common_name).certificate;
+    let current = CertificatePaths::of(dir, &revoked.common_name).certificate;
     let is_valid_former = |Stored { path, certificate }: &Stored| {
         let is_former = certificate.common_name == revoked.common_name && *path != current;
         is_former && !certificate.has_expired && !list.contains(&certificate.serial)
@@ -124,7 +125,7 @@ fn steps(stored: Option<&Stored>, list: &List, dir: &Path) -> String {
     let Some(node) = stored.map(|stored| &stored.certificate).filter(|certificate| certificate.has_hosts) else {
         return install;
     };
-    let current = Pair::of(dir, &node.common_name).certificate;
+    let current = CertificatePaths::of(dir, &node.common_name).certificate;
     let is_reissued = Certificate::read(&current).is_ok_and(|current| !list.contains(&current.serial));
     let renewal = if is_reissued {
         format!("First: install {} and its key on the node, or it is locked out.", current.display())
@@ -151,7 +152,7 @@ fn command(certificate: &Path, dir: &Path) -> String {
 
 impl Stored {
     /// Copies the certificate that is about to be replaced, if there is one. Without it, its serial number would be lost.
-    pub(super) fn keep_former(pair: &Pair) -> Result<Option<Stored>, Report> {
+    pub(super) fn keep_former(pair: &CertificatePaths) -> Result<Option<Stored>, Report> {
         let Ok(certificate) = Certificate::read(&pair.certificate) else { return Ok(None) };
         let path = pair.write_former(&certificate)?;
         Ok(Some(Stored { path, certificate }))

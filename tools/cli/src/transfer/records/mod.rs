@@ -13,8 +13,8 @@
 
 mod fields;
 mod input;
+mod key_value;
 mod letters;
-mod pair;
 mod rows;
 mod strict;
 mod table;
@@ -23,8 +23,8 @@ use std::io::Read;
 
 pub(crate) use fields::Fields;
 pub(crate) use input::Input;
+pub(crate) use key_value::{KeyValue, Record};
 use letters::TextReader;
-pub(crate) use pair::{Pair, Record};
 pub(crate) use rows::write as show_row;
 use serde_json::Value;
 use strict::Strict;

@@ -5,7 +5,7 @@ use std::io::Read;
 use notation::is_unprintable;
 
 use super::letters::TextReader;
-use super::{Fault, Pair, Record, TakeRecord};
+use super::{Fault, KeyValue, Record, TakeRecord};
 use crate::text;
 
 /// Formats a key and its value as one row. A cell with quotes like a spreadsheet's gets `text:`, so that rows which have
@@ -44,7 +44,7 @@ pub(super) fn read(letters: &mut TextReader<impl Read>, take: TakeRecord<'_>) ->
                     continue;
                 }
                 let line = letters.line();
-                let taken = parse(line, &row).and_then(|pair| take(Record::Pair(pair)));
+                let taken = parse(line, &row).and_then(|pair| take(Record::KeyValue(pair)));
                 taken.map_err(|what| Fault::new(line, what))?;
             }
         }
@@ -52,11 +52,11 @@ pub(super) fn read(letters: &mut TextReader<impl Read>, take: TakeRecord<'_>) ->
     Ok(())
 }
 
-fn parse(line: u64, row: &str) -> Result<Pair, String> {
+fn parse(line: u64, row: &str) -> Result<KeyValue, String> {
     let Some((key, value)) = row.split_once('\t') else {
         return Err(format!("expected a key, a tab and a value, but found `{}`", text::excerpt(row)));
     };
-    Pair::new(line, parse_cell(key, key_cell)?, parse_cell(value, value_cell)?)
+    KeyValue::new(line, parse_cell(key, key_cell)?, parse_cell(value, value_cell)?)
 }
 
 /// Refuses a cell that `scan` would not print, such as `$'a\n'` with a space after it, because its meaning is unclear.

@@ -8,7 +8,7 @@ use std::io::{self, Read};
 use csv::{ByteRecord, ReaderBuilder};
 
 use super::letters::TextReader;
-use super::{Fault, FaultKind, Pair, Record, TakeRecord};
+use super::{Fault, FaultKind, KeyValue, Record, TakeRecord};
 use crate::{long_values, text};
 
 /// The longest row: the longest value with every byte a doubled quote, and ample space for its key.
@@ -62,13 +62,13 @@ fn read_rows(letters: &mut TextReader<impl Read>, delimiter: u8, take: TakeRecor
         }
         let invalid = |what| Fault::new(*line, what);
         if let Some(pair) = pair_of(*line, &cells, row).map_err(invalid)? {
-            take(Record::Pair(pair)).map_err(invalid)?;
+            take(Record::KeyValue(pair)).map_err(invalid)?;
         }
     }
 }
 
 /// Converts the `cells` that were parsed from `row`. Returns `None` for an empty row.
-fn pair_of(line: u64, cells: &ByteRecord, row: &[u8]) -> Result<Option<Pair>, String> {
+fn pair_of(line: u64, cells: &ByteRecord, row: &[u8]) -> Result<Option<KeyValue>, String> {
     if !are_quotes_closed(cells, row) {
         return Err("a quote is not closed at the end of its cell".to_owned());
     }
@@ -82,7 +82,7 @@ fn pair_of(line: u64, cells: &ByteRecord, row: &[u8]) -> Result<Option<Pair>, St
     if cells.len() != 2 {
         return Err(format!("the row has {}, but the header has 2", text::counted(cells.len() as u64, "cell")));
     }
-    Pair::new(line, cells[0].to_vec(), cells[1].to_vec()).map(Some)
+    KeyValue::new(line, cells[0].to_vec(), cells[1].to_vec()).map(Some)
 }
 
 /// Whether each cell that begins with a quote in `row` also ends with one, and has only doubled quotes in between.

@@ -19,7 +19,7 @@ fn pairs(input: &[u8]) -> Result<Pairs, Fault> {
 fn pairs_in(form: Form, input: impl Read) -> Result<Pairs, Fault> {
     let mut pairs = Vec::new();
     let mut take = |record| {
-        if let Record::Pair(Pair { line, key, value, .. }) = record {
+        if let Record::KeyValue(KeyValue { line, key, value, .. }) = record {
             pairs.push((line, text::show(&key), value));
         }
         Ok(())

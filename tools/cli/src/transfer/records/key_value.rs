@@ -15,14 +15,14 @@ const HISTORY: &[&str] = &["revision", "create_revision", "version"];
 /// A record of `import`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Record {
-    Pair(Pair),
+    KeyValue(KeyValue),
     /// A key with a lease, which is left out.
     Skipped,
 }
 
 /// A key and its value.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Pair {
+pub(crate) struct KeyValue {
     /// The record's line number, starting at 1.
     pub(crate) line: u64,
     pub(crate) key: Vec<u8>,
@@ -52,12 +52,12 @@ impl Record {
             (true, Some(Leased::Permanent)) | (false, _) => {}
         }
         let value = source.value(fields, &key).map_err(invalid)?;
-        let pair = Pair::new(fields.line, key, value).map_err(invalid)?;
-        Ok(Self::Pair(Pair { ttl_ms: ttl_ms(fields).map_err(invalid)?, was_leased, ..pair }))
+        let pair = KeyValue::new(fields.line, key, value).map_err(invalid)?;
+        Ok(Self::KeyValue(KeyValue { ttl_ms: ttl_ms(fields).map_err(invalid)?, was_leased, ..pair }))
     }
 }
 
-impl Pair {
+impl KeyValue {
     /// Creates a pair without an expiry. Fails if no server would accept it.
     pub(super) fn new(line: u64, key: Vec<u8>, value: Vec<u8>) -> Result<Self, String> {
         if key.is_empty() {

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::Percentiles;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Fitness {
+pub struct DoctorFacts {
     pub machine: Machine,
     pub election_timeout_ms: u64,
     pub heartbeat_ms: u64,
