@@ -2,6 +2,7 @@
 #![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "the checks read files")]
 
 mod bugs;
+mod contracts;
 mod docs;
 mod layers;
 mod packages;
