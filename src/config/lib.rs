@@ -14,7 +14,6 @@ pub mod limits;
 mod listen;
 mod logging;
 mod machine;
-mod open_access;
 mod own_node;
 mod paths;
 mod planned;
@@ -179,6 +178,8 @@ fn check(typed: &MergedSettings) -> Result<Config, ConfigError> {
     let io_threads = settings.io_threads.unwrap_or_else(|| base::limits::memory::default_io_threads(cores, memory));
     let snapshot_rate = settings.snapshot_bytes_per_second.and_then(|rate| rate.0);
     let tls = tls::load(typed, id, &members, &mut warnings)?;
+    let readable_keys = tls.as_ref().map(|tls| tls::readable_keys(typed, &tls.files)).unwrap_or_default();
+    warnings.extend_from_slice(&readable_keys);
     let redis = ports.redis(&mut warnings)?;
     let listen_etcd = ports.etcd(&mut warnings)?;
     let progress = settings.etcd_progress_interval.unwrap_or(Millis(front::etcd::limits::PROGRESS_INTERVAL_MS));
@@ -253,6 +254,7 @@ fn check(typed: &MergedSettings) -> Result<Config, ConfigError> {
         etcd_progress_interval: Span::millis(bounded(typed, "etcd-progress-interval", progress, progress.0)?.0),
         bcrypt_cost: bounded(typed, "bcrypt-cost", bcrypt_cost, bcrypt_cost.into())?,
         listen_probes: probes,
+        open_access: [typed.unused_tls.clone(), readable_keys, ports.open_access()].concat(),
         routes: ports.routes,
         is_insecure: typed.settings.insecure == Some(true),
         tls,
@@ -296,7 +298,6 @@ fn check(typed: &MergedSettings) -> Result<Config, ConfigError> {
         is_level_held: settings.cluster_level == Some(ClusterLevel::Hold),
         leader_priority: bounded(typed, "leader-priority", priority, priority.into())? as u8,
         reads_by: settings.reads.map_or(ReadsBy::Round, |reads| reads.0),
-        open_access: open_access::among(&warnings),
         warnings,
     };
     Ok(Config { settings: effective::comparable(typed, &config), ..config })

@@ -16,7 +16,7 @@ use raftkv::runtime::{AdminListen, Choice, RedisConfig, Routes, look_up};
 use super::machine::is_local;
 use super::source::MergedSettings;
 use super::{ConfigError, Listen, Settings, bounded, refuse, tls};
-use crate::{limits, open_access};
+use crate::limits;
 
 /// Resolves the listen addresses of all ports of one node, by one rule (C-330).
 pub(super) struct Ports<'a> {
@@ -29,9 +29,34 @@ pub(super) struct Ports<'a> {
     has_remote_member: bool,
     /// Whether the settings have no other member at all.
     is_alone: bool,
+    /// The widest exposure of the endpoints that are resolved so far.
+    exposure: Exposure,
     pub(super) routes: Routes,
     /// The result of the routes, once a name has needed it.
     choice: Option<Choice>,
+}
+
+/// The judgement of an endpoint that may listen beyond loopback.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Exposure {
+    /// Something protects the endpoint, or the operator has declared the network trusted.
+    Allowed,
+    /// etcd's flags give the endpoint no TLS, which is worth a warning.
+    WithoutTls,
+}
+
+const WITHOUT_TLS: &str = "is open to other machines, without TLS";
+
+impl Exposure {
+    /// The warnings that `status` shows (C-281). One text stands for all ports of all nodes, and so takes one line.
+    fn open_access(self) -> Vec<String> {
+        match self {
+            Exposure::Allowed => Vec::new(),
+            Exposure::WithoutTls => {
+                vec![format!("a port {WITHOUT_TLS}; unless the whole network is trusted, use only https URLs")]
+            }
+        }
+    }
 }
 
 pub(super) struct ListenAddresses {
@@ -57,9 +82,15 @@ impl<'a> Ports<'a> {
             own_hosts,
             has_remote_member: are_elsewhere(&others),
             is_alone: others.is_empty(),
+            exposure: Exposure::Allowed,
             routes: Routes::new(dir, others),
             choice: None,
         }
+    }
+
+    /// The warnings about the resolved ports that `status` shows.
+    pub(super) fn open_access(&self) -> Vec<String> {
+        self.exposure.open_access()
     }
 
     /// Returns the addresses of the ports that are not for the clients of another protocol. Call this first.
@@ -223,7 +254,7 @@ impl<'a> Ports<'a> {
             found: addresses.clone().unwrap_or_default(),
             is_own: !is_loopback(address.host)
                 && self.own_hosts.iter().any(|own| own.eq_ignore_ascii_case(address.host)),
-            beyond_loopback: exposure.clone().map(|warning| open_access::among(warning.as_slice())),
+            beyond_loopback: exposure.clone().map(Exposure::open_access),
         });
         let mut subject = format!("{setting} {text}");
         let mut warning = None;
@@ -254,8 +285,11 @@ impl<'a> Ports<'a> {
             wildcards.for_each(|address| address.set_ip(Ipv6Addr::UNSPECIFIED.into()));
         }
         if addresses.iter().flatten().any(is_outside) {
-            let warning = exposure.map_err(|why| ConfigError::Refused(format!("{subject} {why}")))?;
-            warnings.extend(warning.map(|warning| format!("{subject} {warning}")));
+            let exposure = exposure.map_err(|why| ConfigError::Refused(format!("{subject} {why}")))?;
+            if exposure == Exposure::WithoutTls {
+                warnings.push(format!("{subject} {WITHOUT_TLS}"));
+                self.exposure = exposure;
+            }
         }
         Ok(Endpoint { name: entry.to_owned(), addresses, is_plain, port, host })
     }
@@ -274,13 +308,13 @@ pub(super) fn origin_of<'a>(settings: &Settings, key: &'a str) -> &'a str {
     }
 }
 
-/// Returns the warning, if any, or the refusal for an endpoint beyond loopback. Both texts lack their subject.
-fn exposure(typed: &MergedSettings, port: Port, is_plain: bool, key: &str) -> Result<Option<String>, String> {
+/// Judges an endpoint beyond loopback. The text of a refusal lacks its subject.
+fn exposure(typed: &MergedSettings, port: Port, is_plain: bool, key: &str) -> Result<Exposure, String> {
     match tls::why_unguarded(&typed.settings, port, is_plain) {
-        None => Ok(None),
-        Some(_) if typed.settings.insecure == Some(true) => Ok(None),
+        None => Ok(Exposure::Allowed),
+        Some(_) if typed.settings.insecure == Some(true) => Ok(Exposure::Allowed),
         // A deployer that writes `http://` has decided that the network is trusted.
-        Some(_) if typed.is_etcds(key) => Ok(Some(open_access::WITHOUT_TLS.to_owned())),
+        Some(_) if typed.is_etcds(key) => Ok(Exposure::WithoutTls),
         Some(why) => Err(format!(
             "is reachable from other machines, and {why}; \
              if that network is trusted, add --insecure, or `insecure = true` to the file"

@@ -104,6 +104,8 @@ pub(super) struct MergedSettings {
     empty: Vec<String>,
     /// Warnings about the sources themselves.
     pub(super) warnings: Vec<String>,
+    /// Those of the warnings that are about TLS flags which protect nothing. `status` repeats them (C-281).
+    pub(super) unused_tls: Vec<String>,
     /// Present under etcd's flags.
     pub(super) etcd: Option<EtcdOnly>,
     /// The messages about etcd's flags that are refused, and were left out. Only the settings of a planned node have

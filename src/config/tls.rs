@@ -17,7 +17,6 @@ use rustls::pki_types::{DnsName, UnixTime};
 
 use super::source::{MergedSettings, Origin};
 use super::{ConfigError, Settings, absent, paths, refuse};
-use crate::open_access::READABLE_KEY;
 
 /// Whether a TLS client must present a certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -120,12 +119,18 @@ fn load_files(
     }
     let hosts = hosts(typed, members.iter().find(|member| member.id == id));
     check_hosts(typed, &hosts, &material, warnings)?;
+    Ok(TlsConfig { files, hosts, credentials: Arc::new(Credentials::new(policy, material)) })
+}
+
+/// Returns a warning for each private key that every user can read. `status` repeats these warnings (C-281).
+pub(super) fn readable_keys(typed: &MergedSettings, files: &Files) -> Vec<String> {
+    let mut warnings = Vec::new();
     for (key, path) in files.keys() {
         if path.metadata().is_ok_and(|key| key.permissions().mode() & 0o004 != 0) {
-            warnings.push(format!("{} {} {READABLE_KEY}: `chmod o-r` it", typed.name(key), path.display()));
+            warnings.push(format!("{} {} can be read by every user: `chmod o-r` it", typed.name(key), path.display()));
         }
     }
-    Ok(TlsConfig { files, hosts, credentials: Arc::new(Credentials::new(policy, material)) })
+    warnings
 }
 
 /// Reads and checks the files. Dates are no reason to refuse them if time cures that, or if nobody gets the

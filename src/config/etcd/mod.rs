@@ -114,6 +114,8 @@ struct Translation<'a> {
     /// The flag that stands for each setting, as the user wrote it.
     sources: BTreeMap<&'static str, String>,
     warnings: Vec<String>,
+    /// See [`MergedSettings::unused_tls`].
+    unused_tls: Vec<String>,
     /// The flags that have no effect with the values that they were given.
     ignored: Vec<String>,
     /// The refusals of flags on which no other setting depends. The translation lacks those flags.
@@ -124,7 +126,7 @@ struct Translation<'a> {
 /// deployer writes the flags and an operator often cannot change them.
 pub(super) fn merge(mut typed: MergedSettings, args: &EtcdArgs) -> Result<MergedSettings, ConfigError> {
     let given = Given::read(args)?;
-    let Translation { settings, mut own, sources, warnings, mut ignored, refusals, .. } =
+    let Translation { settings, mut own, sources, warnings, unused_tls, mut ignored, refusals, .. } =
         translate(&given).map_err(together)?;
     if !refusals.is_empty() && args.host != MemberHost::ThisHost {
         return Err(together(refusals));
@@ -152,6 +154,7 @@ pub(super) fn merge(mut typed: MergedSettings, args: &EtcdArgs) -> Result<Merged
     typed.settings = typed.settings.or(Settings { log_sinks, ..settings });
     typed.etcd = Some(own);
     typed.warnings.extend(warnings);
+    typed.unused_tls = unused_tls;
     if !ignored.is_empty() {
         typed.warnings.push(format!("raftkv ignores {}", ignored.join(", ")));
     }
@@ -200,7 +203,16 @@ fn translate(given: &Given) -> Result<Translation<'_>, Vec<ConfigError>> {
     };
     let warnings = given.warnings.clone();
     let ignored = given.ignored.clone();
-    let mut translation = Translation { given, settings, own, sources: BTreeMap::new(), warnings, ignored, refusals };
+    let mut translation = Translation {
+        given,
+        settings,
+        own,
+        sources: BTreeMap::new(),
+        warnings,
+        unused_tls: Vec::new(),
+        ignored,
+        refusals,
+    };
     member::place(&member, &mut translation.settings);
     // The default directory is named after the member.
     let of_data = if given.get("data-dir").is_none() && given.get("name").is_some() { "name" } else { "data-dir" };

@@ -8,7 +8,6 @@ use rustls::CipherSuite;
 
 use super::given::{Given, MemberHost, Value};
 use super::{Translation, go};
-use crate::open_access::UNUSED_TLS;
 use crate::tls::{ClientCerts, TlsUserNames, TlsVersion};
 use crate::{ConfigError, refuse};
 use raftkv::net::port::Port;
@@ -182,7 +181,9 @@ impl Translation<'_> {
         let given = flags.iter().copied().chain(switch).filter_map(|flag| self.given.get(flag));
         let sources: Vec<&str> = given.map(|value| value.source.as_str()).collect();
         if !sources.is_empty() {
-            self.warnings.push(format!("no {side} URL has https, {UNUSED_TLS}: {}", sources.join(", ")));
+            let warning = format!("no {side} URL has https, so these protect nothing: {}", sources.join(", "));
+            self.warnings.push(warning.clone());
+            self.unused_tls.push(warning);
         }
     }
 }
