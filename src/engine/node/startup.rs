@@ -107,7 +107,7 @@ fn resolve_with_safety_copy(disk: &Disk, dir: &Path, loss: &WalError) -> Result<
             } else {
                 warn!(
                     "a file is damaged or missing, so the safety copy becomes the newest snapshot: {}",
-                    loss.finding()
+                    loss.without_remedy()
                 );
             }
             return Ok(true);

@@ -189,13 +189,16 @@ impl EndMark {
     }
 
     fn ahead_of_log(&self, dir: &Path) -> WalError {
-        WalError::lost(format!(
-            "{} is missing or damaged at its end: {NAME} says that it was synced up to offset {} and entry {}. If this \
-             directory was copied while its node ran, remove {NAME}, which accepts the loss of those writes",
+        let reason = format!(
+            "{} is missing or damaged at its end: {NAME} says that it was synced up to offset {} and entry {}",
             dir.join(segment::file_name(self.synced_to.segment)).display(),
             self.synced_to.offset,
             self.last.index
-        ))
+        );
+        let remedy = format!(
+            "If this directory was copied while its node ran, remove {NAME}, which accepts the loss of those writes"
+        );
+        WalError::lost_with_remedy(reason, remedy)
     }
 
     fn ahead_of_copy(&self, dir: &Path) -> WalError {

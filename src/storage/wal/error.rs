@@ -32,10 +32,11 @@ pub enum WalError {
         reason: String,
     },
     /// Files of the node are missing, or its term and vote cannot be read.
-    #[error("{reason}")]
+    #[error("{reason}{}", .remedy.as_ref().map(|remedy| format!(". {remedy}")).unwrap_or_default())]
     Lost {
         /// A description for the operator.
         reason: String,
+        remedy: Option<String>,
     },
     /// The log ends before the node's safety copy (C-201).
     #[error("the log in {dir} has lost its end: it ends at entry {last}, but the safety copy has entry {copied}")]
@@ -53,8 +54,8 @@ pub enum WalError {
     },
     /// Data that was synced cannot be read back intact.
     #[error(
-        "{path} is damaged at offset {offset}: {reason}. This data had been synced, so the log is not truncated, and \
-         this node must not vote with it. Check the disk"
+        "{}. This data had been synced, so the log is not truncated, and this node must not vote with it. Check the disk",
+        describe_damage(.path, *.offset, .reason)
     )]
     Damaged {
         path: PathBuf,
@@ -100,7 +101,11 @@ impl WalError {
     }
 
     pub(super) fn lost(reason: impl Into<String>) -> WalError {
-        WalError::Lost { reason: reason.into() }
+        WalError::Lost { reason: reason.into(), remedy: None }
+    }
+
+    pub(super) fn lost_with_remedy(reason: String, remedy: impl Into<String>) -> WalError {
+        WalError::Lost { reason, remedy: Some(remedy.into()) }
     }
 
     /// Whether acknowledged data may have been lost. The node can then only rejoin with a new incarnation (C-34).
@@ -114,15 +119,22 @@ impl WalError {
         )
     }
 
-    /// The first sentence of the message. The others are remedies, which do not apply after a repair.
-    pub fn finding(&self) -> String {
-        let message = self.to_string();
-        message.split(". ").next().unwrap_or_default().to_owned()
+    /// The message without its remedy, which does not apply after a repair.
+    pub fn without_remedy(&self) -> String {
+        match self {
+            WalError::Lost { reason, .. } => reason.clone(),
+            WalError::Damaged { path, offset, reason } => describe_damage(path, *offset, reason),
+            _ => self.to_string(),
+        }
     }
 
     pub(super) fn impossible(reason: impl Into<String>) -> WalError {
         WalError::Impossible { reason: reason.into() }
     }
+}
+
+fn describe_damage(path: &Path, offset: u64, reason: &str) -> String {
+    format!("{} is damaged at offset {offset}: {reason}", path.display())
 }
 
 impl From<LockError> for WalError {

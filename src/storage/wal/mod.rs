@@ -603,7 +603,7 @@ impl Wal {
             "the log is replaced, and nothing is lost: the node stopped cleanly at index {}, where its snapshot ends. \
              The log's error was: {}",
             snapshot.id.index,
-            damage.finding()
+            damage.without_remedy()
         );
         self.view.clear();
         segment::paths(&self.disk, &self.dir)?.iter().try_for_each(|path| self.remove_file(path))?;

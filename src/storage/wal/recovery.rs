@@ -87,13 +87,14 @@ pub(super) fn open_segments(disk: &Disk, dir: &Path) -> Result<Segments, WalErro
     let hole = segments.readable.windows(2).rposition(|pair| pair[1].header.sequence != pair[0].header.sequence + 1);
     if let Some(hole) = hole {
         let (before, following) = (&segments.readable[hole], &segments.readable[hole + 1]);
-        let why = WalError::lost(format!(
-            "the log has a hole: {} is segment {} and {} is segment {}. Put the missing file back",
+        let reason = format!(
+            "the log has a hole: {} is segment {} and {} is segment {}",
             before.path.display(),
             before.header.sequence,
             following.path.display(),
             following.header.sequence
-        ));
+        );
+        let why = WalError::lost_with_remedy(reason, "Put the missing file back");
         segments.lose(hole, why);
     }
     Ok(segments)
@@ -122,10 +123,8 @@ impl Segments {
         tail_bytes: usize,
     ) -> Result<Replayed, WalError> {
         if self.readable.is_empty() {
-            return Err(WalError::lost(format!(
-                "{} belongs to a formed cluster, but its log files are missing. Put them back",
-                self.dir.display()
-            )));
+            let reason = format!("{} belongs to a formed cluster, but its log files are missing", self.dir.display());
+            return Err(WalError::lost_with_remedy(reason, "Put them back"));
         }
         check_owner(&self.readable, owner)?;
         loop {
