@@ -30,6 +30,7 @@
 #![warn(missing_docs)]
 
 pub mod accesses;
+pub mod cause;
 mod codec;
 pub mod command;
 pub mod configuration;
@@ -53,6 +54,7 @@ pub mod memory;
 pub mod message;
 pub mod pair;
 pub mod password;
+pub mod phrases;
 pub mod program;
 pub mod receipt;
 pub mod repeated;

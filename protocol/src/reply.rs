@@ -1,5 +1,6 @@
 //! Replies to client requests. Every reply states whether the operation can have taken effect.
 
+use crate::cause::FindingCause;
 use crate::entry::EntryId;
 use crate::history::{HistoryStatus, Versions};
 use crate::ids::{ClusterId, Index, NodeId, RequestId, SessionId, Term};
@@ -447,6 +448,10 @@ pub struct NodeStatus {
     pub counters: Vec<(String, u64)>,
     /// The node's build information. All fields are empty if the node is too old to report it.
     pub build: Build,
+    /// The causes of the findings, each with the number of its finding. The notes are numbered from 0, and the counters
+    /// named `notes_of_KIND:TEXT` follow. It is `None` from version 0.9.0, and lacks the causes that only a later version
+    /// knows.
+    pub causes: Option<Vec<(u32, FindingCause)>>,
 }
 
 /// The version of a node's binary and of the formats that it writes.

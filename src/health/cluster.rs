@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use protocol::cause::Advice;
 use protocol::log_fetch::LogFetch;
 use protocol::reply::{MemberStatus, NodeStatus, Role};
 use protocol::suitability::DEFAULT_PRIORITY;
 
-use crate::advice::Advice;
 use crate::finding::named;
 use crate::voters::voters_of;
 use crate::{Finding, Kind, Peer, impaired_counter, pair, peers_difference};
@@ -135,7 +135,7 @@ pub fn judge(nodes: &[Node]) -> Vec<Finding> {
 /// Lists an outdated address before the first advice to add a member, which is refused while a sole member has one
 /// (C-240).
 fn put_move_before_admission(findings: &mut [Finding]) {
-    let advises_adding = |finding: &Finding| Advice::decode(&finding.text) == Some(Advice::AddMember);
+    let advises_adding = |finding: &Finding| finding.advice() == Some(Advice::AddMember);
     let Some(add) = findings.iter().position(advises_adding) else { return };
     if let Some(distance) = findings[add..].iter().position(|finding| finding.kind == Kind::AddressDiffers) {
         findings[add..=add + distance].rotate_right(1);
@@ -195,7 +195,7 @@ fn is_explained(own: &Finding, status: &NodeStatus, nodes: &[Node], known: &[Fin
             None => has(Kind::Down) && node.denied.is_none(),
         })
     };
-    let advice = Advice::decode(&own.text);
+    let advice = own.advice();
     match own.kind {
         // This refusal names the way out.
         _ if advice == Some(Advice::Recover) => false,
@@ -319,9 +319,8 @@ fn lost_majority(statuses: &[&NodeStatus]) -> Option<Finding> {
 /// Names the node to recover from, if a node finds too many voters outdated (C-136). Those may have elected a leader
 /// while that node was down, and only the operator can choose between the two histories then.
 fn best_log(statuses: &[&NodeStatus]) -> Option<Finding> {
-    let is_stuck =
-        |status: &&&NodeStatus| status.notes.iter().any(|note| Advice::decode(note) == Some(Advice::Recover));
-    let stuck = statuses.iter().find(is_stuck)?;
+    let advises_recovery = |finding: &Finding| finding.advice() == Some(Advice::Recover);
+    let stuck = statuses.iter().find(|status| Finding::reported(status).iter().any(advises_recovery))?;
     if let Some(leader) = statuses.iter().find(|status| status.role == Role::Leader) {
         let is_connected = stuck.members.iter().any(|member| member.id == leader.id && member.connected);
         let is_left_out = leader.cluster == stuck.cluster && stuck.leader.is_none() && !is_connected;
@@ -429,10 +428,13 @@ mod tests {
     fn a_node_that_a_rolled_back_majority_has_left_out_gets_a_way_out_c136() {
         let is_left_out = |leader| {
             let plain = NodeStatus { cluster: ClusterId(1), ..NodeStatus::default() };
-            let notes = vec![crate::NO_CURRENT_MAJORITY.to_owned()];
-            let witness = NodeStatus { id: NodeId(2), role: Role::Follower, leader, notes, ..plain.clone() };
+            let mut intact = NodeStatus { id: NodeId(2), role: Role::Follower, leader, ..plain.clone() };
+            Finding::report(
+                vec![Finding::new(Kind::Refused, "old").advising(Advice::Recover, ". Recover")],
+                &mut intact,
+            );
             let elected = NodeStatus { role: Role::Leader, ..plain };
-            best_log(&[&elected, &witness]).is_some_and(|found| found.nodes == [2])
+            best_log(&[&elected, &intact]).is_some_and(|found| found.nodes == [2])
         };
         assert!(is_left_out(None));
         assert!(!is_left_out(Some(NodeId(0))), "the note of a node that follows the leader is outdated");

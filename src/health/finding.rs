@@ -2,8 +2,9 @@
 
 use std::fmt;
 
-use protocol::NodeId;
+use protocol::cause::{Advice, FindingCause};
 use protocol::reply::NodeStatus;
+use protocol::{NodeId, phrases};
 use serde::{Serialize, Serializer};
 
 macro_rules! kinds {
@@ -125,7 +126,7 @@ kinds! {
 }
 
 impl Kind {
-    /// Whether this kind is a warning. Warnings do not make `raftkv status` fail, because the cluster itself is sound.
+    /// Whether this kind is a warning. Warnings do not make `raftkv status` fail, because the cluster itself works.
     pub fn is_warning(self) -> bool {
         use Kind::*;
         matches!(
@@ -243,16 +244,48 @@ pub struct Finding {
     pub kind: Kind,
     /// The affected nodes; empty if only the text identifies them.
     pub nodes: Vec<u32>,
-    /// A one-sentence description.
+    /// The description for the operator. It is only shown, and no decision depends on its words.
     pub text: String,
     /// The suggested action, unless the text already includes it.
     pub remedy: Option<&'static str>,
+    /// The facts that the kind leaves open, and on which a judgement of the cluster depends.
+    #[serde(skip)]
+    pub causes: Vec<FindingCause>,
 }
 
 impl Finding {
     /// Creates a finding without affected nodes.
     pub fn new(kind: Kind, text: impl Into<String>) -> Finding {
-        Finding { kind, nodes: Vec::new(), text: text.into(), remedy: kind.remedy() }
+        Finding { kind, nodes: Vec::new(), text: text.into(), remedy: kind.remedy(), causes: Vec::new() }
+    }
+
+    pub fn because(mut self, cause: FindingCause) -> Finding {
+        self.causes.push(cause);
+        self
+    }
+
+    /// Appends a way out, which overrules an earlier one. The `clause` begins with its punctuation.
+    pub fn advising(mut self, advice: Advice, clause: &str) -> Finding {
+        self.causes.retain(|cause| !matches!(cause, FindingCause::Advises { .. }));
+        self.causes.push(FindingCause::advice_after(&self.text, advice));
+        self.text += clause;
+        self
+    }
+
+    pub(crate) fn advice(&self) -> Option<Advice> {
+        self.causes.iter().find_map(|cause| match cause {
+            FindingCause::Advises { advice, .. } => Some(*advice),
+            _ => None,
+        })
+    }
+
+    /// Cuts the advice from the text. The cause stays, because the remedy is only postponed.
+    pub(crate) fn hide_advice(&mut self) {
+        for cause in &self.causes {
+            if let FindingCause::Advises { at, .. } = cause {
+                self.text.truncate(self.text.floor_char_boundary(*at as usize));
+            }
+        }
     }
 
     /// Attributes the finding to one node.
@@ -276,37 +309,49 @@ impl Finding {
         self.remedy.map_or_else(|| self.to_string(), |remedy| format!("{self}; {remedy}"))
     }
 
-    /// Adds a node's own findings to its status. The text of each finding becomes a note. The kinds are encoded separately as counters,
-    /// because older clients expect the notes to be plain text. The exception is [`Kind::is_without_note`].
-    pub fn report(mut findings: Vec<Finding>, status: &mut NodeStatus) {
-        let without_notes = findings.extract_if(.., |finding| finding.kind.is_without_note());
-        status
-            .counters
-            .extend(without_notes.map(|Finding { kind, text, .. }| (format!("{}:{text}", kind.counter()), 1)));
-        for &kind in Kind::ALL {
-            let positions = findings.iter().zip(0..u64::BITS).filter(|(finding, _)| finding.kind == kind);
-            let bits = positions.fold(0, |bits, (_, position)| bits | 1 << position);
-            status.counters.extend((bits != 0).then(|| (kind.counter(), bits)));
+    /// Adds a node's own findings to its status. The text of each finding becomes a note. The kinds are encoded
+    /// separately as counters, because older clients expect the notes to be plain text. The exception is
+    /// [`Kind::is_without_note`].
+    pub fn report(findings: Vec<Finding>, status: &mut NodeStatus) {
+        let (without_notes, with_notes): (Vec<_>, Vec<_>) =
+            findings.into_iter().partition(|finding| finding.kind.is_without_note());
+        let mut causes = Vec::new();
+        for (number, finding) in (0..).zip(with_notes.iter().chain(&without_notes)) {
+            causes.extend(finding.causes.iter().map(|cause| (number, cause.clone())));
         }
-        status.notes = findings.into_iter().map(|finding| finding.text).collect();
+        status.causes = Some(causes);
+        for Finding { kind, text, .. } in without_notes {
+            status.counters.push((format!("{}:{text}", kind.counter()), 1));
+        }
+        for &kind in Kind::ALL {
+            let positions = with_notes.iter().zip(0..u64::BITS).filter(|(finding, _)| finding.kind == kind);
+            let bits = positions.fold(0, |bits, (_, position)| bits | 1 << position);
+            if bits != 0 {
+                status.counters.push((kind.counter(), bits));
+            }
+        }
+        status.notes = with_notes.into_iter().map(|finding| finding.text).collect();
     }
 
     /// Decodes the findings in a node's status.
     pub fn reported(status: &NodeStatus) -> Vec<Finding> {
-        let bits =
-            |kind: Kind| status.counters.iter().find(|(name, _)| *name == kind.counter()).map_or(0, |(_, bits)| *bits);
-        let kind = |position| {
-            Kind::ALL.iter().copied().find(|kind| bits(*kind).checked_shr(position).is_some_and(|bits| bits & 1 == 1))
-        };
-        let finding =
-            |(note, position): (&String, u32)| Finding::new(kind(position).unwrap_or(Kind::Other), note).of(status.id);
-        let without_note = |(counter, _): &(String, u64)| {
+        let notes = (0..).zip(&status.notes).map(|(position, text)| (Some(kind_of_note(status, position)), &**text));
+        let warnings = status.counters.iter().filter_map(|(counter, _)| {
             let (name, text) = counter.strip_prefix(COUNTER_PREFIX)?.split_once(':')?;
-            let kind = Kind::ALL.iter().find(|kind| kind.name() == name)?;
-            Some(Finding::new(*kind, text).of(status.id))
-        };
-        let findings = status.notes.iter().zip(0..).map(finding).chain(status.counters.iter().filter_map(without_note));
-        findings.map(|finding| if status.leader.is_some() { finding } else { finding.without_leader() }).collect()
+            Some((Kind::ALL.iter().copied().find(|kind| kind.name() == name), text))
+        });
+        let mut findings = Vec::new();
+        for (number, (kind, text)) in (0..).zip(notes.chain(warnings)) {
+            // A warning of an unknown kind is left out, but has its number.
+            let Some(kind) = kind else { continue };
+            let causes = match &status.causes {
+                Some(all) => all.iter().filter(|(of, _)| *of == number).map(|(_, cause)| cause.clone()).collect(),
+                None => phrases::causes_of_finding(text),
+            };
+            let finding = Finding { causes, ..Finding::new(kind, text).of(status.id) };
+            findings.push(if status.leader.is_some() { finding } else { finding.without_leader() });
+        }
+        findings
     }
 
     /// Whether a status counter only serves to derive findings.
@@ -316,6 +361,15 @@ impl Finding {
             || crate::Side::is_carrier(counter)
             || counter.starts_with(crate::voters::LEARNER_PREFIX)
     }
+}
+
+fn kind_of_note(status: &NodeStatus, position: u32) -> Kind {
+    let has_note = |kind: &Kind| {
+        let counter = kind.counter();
+        let bits = status.counters.iter().find(|(name, _)| *name == counter).map_or(0, |(_, bits)| *bits);
+        bits.unbounded_shr(position) & 1 == 1
+    };
+    Kind::ALL.iter().copied().find(has_note).unwrap_or(Kind::Other)
 }
 
 impl fmt::Display for Finding {
@@ -366,6 +420,17 @@ mod tests {
             reported.sort_by_key(|finding| finding.kind);
             assert_eq!(reported, findings);
         }
+    }
+
+    #[test]
+    fn a_cause_stays_with_its_finding_after_a_warning_of_a_later_version() {
+        let warning = |kind| Finding::new(kind, "a").of(NodeId(0));
+        let advising = warning(Kind::StillAlone).advising(Advice::AddMember, ". Add them");
+        let note = warning(Kind::NoLeader).because(FindingCause::PairWaits);
+        let mut status = NodeStatus::default();
+        Finding::report(vec![warning(Kind::EtcdCopy), advising.clone(), note.clone()], &mut status);
+        status.counters[0].0 = "notes_of_a_later_kind:a".to_owned();
+        assert_eq!(Finding::reported(&status), [note, advising]);
     }
 
     #[test]

@@ -1,8 +1,8 @@
 //! Adapts the findings about a cluster to a freeze for `move back`, which refuses much that they advise (C-314).
 
+use protocol::cause::Advice;
 use protocol::reply::NodeStatus;
 
-use crate::advice::Advice;
 use crate::{Finding, Kind};
 
 const END_PARTIAL: &str = "the other nodes are not frozen: first run `raftkv move cancel`, or repeat \
@@ -16,8 +16,8 @@ pub(crate) fn adapt(findings: &mut [Finding], statuses: &[&NodeStatus]) {
     let Some(place) = findings.iter().position(|finding| finding.kind == Kind::Frozen) else { return };
     let mut lacks_admission = false;
     for finding in findings.iter_mut() {
-        if let Some(start) = Advice::start_of_admission(&finding.text) {
-            finding.text.truncate(start);
+        if finding.advice().is_some_and(Advice::is_admission) {
+            finding.hide_advice();
             lacks_admission = true;
         }
         finding.remedy = finding.kind.remedy_in_freeze().or(finding.remedy);
@@ -46,6 +46,8 @@ mod tests {
     fn node(id: u32, role: Role, own: &[(Kind, &str)]) -> Node {
         let mut status = NodeStatus { id: NodeId(id), cluster: ClusterId(1), role, ..NodeStatus::default() };
         Finding::report(own.iter().map(|(kind, text)| Finding::new(*kind, *text)).collect(), &mut status);
+        // As from version 0.9.0, the causes are in the texts.
+        status.causes = None;
         Node { id: Some(id), address: String::new(), status: Some(status), denied: None }
     }
 

@@ -2,7 +2,6 @@
 //! all nodes for `raftkv status` and `raftkv member list`, so that each problem is stated once.
 #![forbid(unsafe_code)]
 
-mod advice;
 mod cluster;
 mod finding;
 mod freeze;
@@ -10,18 +9,19 @@ mod pair;
 mod peers;
 mod probe;
 mod revocations;
+#[cfg(test)]
+mod rewording_tests;
 mod summary;
 mod voters;
 mod waiting_log;
 
-pub use advice::NO_CURRENT_MAJORITY;
 pub use cluster::{
     ARCHIVE_LAG_MS_MAX, ARCHIVE_LAG_PREFIX, CANNOT_COMMIT_COUNTER, LAST_TERM_COUNTER, LEADER_COMMIT_COUNTER,
     LIMITED_COUNTER, Node, OPEN_COUNTER, PRIORITY_COUNTER, QUOTA_COUNTER, RESTORED_COUNTER, archive_lags, behind,
     judge, stale_archive, unreachable_counter,
 };
 pub use finding::{Finding, Kind, STALLED, named};
-pub use pair::{NO_LEADER_IN_PAIR, PairStatus, Side};
+pub use pair::{PairStatus, Side};
 pub use peers::{Peer, peer, peers_difference, unheeded_settings};
 pub use probe::{CANNOT_COMMIT, HEALTHY, NO_LEADER, NO_SPACE, Probe, Question, Vitals};
 pub use revocations::Revoked;

@@ -3,14 +3,12 @@
 //! Each member knows only whether it could go on alone itself, and reports that as its [`Side`]. The pair tolerates a
 //! failure only if both say so.
 
+use protocol::cause::FindingCause;
 use protocol::reply::{NodeStatus, Role};
 use serde::Serialize;
 
 use crate::voters::voters_of;
 use crate::{Finding, Kind, Node, Voters};
-
-/// Begins a member's explanation of why it does not go on alone. It replaces the general advice about a majority.
-pub const NO_LEADER_IN_PAIR: &str = "no leader: ";
 
 /// Begins the status counter of a node that knows a witness. The location follows, and the value is
 /// [`Side::takeover_epoch`], or 0.
@@ -90,9 +88,10 @@ impl Finding {
     }
 }
 
-/// Whether a finding is a member's explanation of why it does not go on alone.
+/// Whether a finding is a member's explanation of why it does not go on alone. It replaces the general advice about a
+/// majority.
 pub(crate) fn is_wait(finding: &Finding) -> bool {
-    finding.kind == Kind::NoLeader && !finding.nodes.is_empty() && finding.text.starts_with(NO_LEADER_IN_PAIR)
+    finding.kind == Kind::NoLeader && finding.causes.contains(&FindingCause::PairWaits)
 }
 
 /// Returns all such explanations.
@@ -149,15 +148,15 @@ mod tests {
 
     #[test]
     fn a_members_own_advice_replaces_that_about_a_majority_unless_a_leader_answers() {
-        let wait = format!("{NO_LEADER_IN_PAIR}node 0 waits");
+        let wait = "node 0 waits";
         let said = |other: Node| {
             let mut survivor = node(0, Role::Follower, None);
-            Finding::report(vec![Finding::new(Kind::NoLeader, &wait)], status(&mut survivor));
+            Finding::report(vec![Finding::new(Kind::NoLeader, wait).because(FindingCause::PairWaits)], status(&mut survivor));
             summarise(&judge(&[survivor, other]))
         };
         let mut empty = node(1, Role::Follower, None);
         status(&mut empty).cluster = ClusterId(0);
-        assert_eq!(said(empty), [&*wait]);
+        assert_eq!(said(empty), [wait]);
         assert_eq!(said(Node { status: None, ..node(1, Role::Follower, None) })[0], wait);
         assert!(!said(node(1, Role::Leader, None)).concat().contains("waits"));
     }

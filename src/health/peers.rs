@@ -1,6 +1,7 @@
 //! Compares a node's `peers` setting with that of another founder, or with the members of its cluster.
 
 use protocol::NodeId;
+use protocol::cause::Advice;
 use protocol::format::Member;
 
 use crate::{Finding, Kind, named};
@@ -49,14 +50,14 @@ fn still_alone(own: NodeId, listed: &[Peer<'_>], members: &[Peer<'_>]) -> Option
     let is_alone = matches!(members, [(only, ..)] if *only == own);
     (is_alone && !others.is_empty()).then(|| {
         let commands = Vec::from_iter(others.iter().map(|id| format!("`raftkv member add {id}`")));
-        let text = format!(
-            "this node is still alone, because `peers` adds no members to a cluster that exists. To keep its data, \
-             run it with these `peers`, start {} with the same `peers` and no data, and run {}. To begin without data \
-             instead, stop it, move its data directory away, and start it again",
+        let text = "this node is still alone, because `peers` adds no members to a cluster that exists";
+        let ways_out = format!(
+            ". To keep its data, run it with these `peers`, start {} with the same `peers` and no data, and run {}. To \
+             begin without data instead, stop it, move its data directory away, and start it again",
             named(&others),
             commands.join(", then ")
         );
-        Finding::new(Kind::StillAlone, text)
+        Finding::new(Kind::StillAlone, text).advising(Advice::AddMember, &ways_out)
     })
 }
 

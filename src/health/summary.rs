@@ -1,7 +1,9 @@
 //! Condenses the findings for a reader in an incident: causes come first, and no sentence stands twice.
 //!
-//! Both sides report a refusal, and each node words it for itself. Released versions state who refuses whom only in the
-//! sentence, so this module reads it from there. A sentence that it cannot read is shown as it is.
+//! Both sides report a refusal, and each node words it for itself. Its cause says who refuses whom. A refusal without
+//! such a cause is shown as it is.
+
+use protocol::cause::{FindingCause, RefusalSpan};
 
 use crate::{Finding, Kind, named};
 
@@ -10,8 +12,7 @@ use crate::{Finding, Kind, named};
 struct Refusal<'a> {
     by: Vec<u32>,
     refused: Vec<u32>,
-    /// The words between the refused node and the reason, such as " for now".
-    manner: &'a str,
+    span: RefusalSpan,
     why: &'a str,
 }
 
@@ -62,31 +63,25 @@ fn is_effect(finding: &Finding) -> bool {
 
 /// Whether a finding only says that nodes which refuse each other are not connected.
 fn follows_from(finding: &Finding, refusals: &[Refusal<'_>]) -> bool {
-    let numbers = finding.text.split([' ', ',']).filter_map(|word| word.parse::<u32>().ok());
-    let pairs = Vec::from_iter(numbers.flat_map(|missing| finding.nodes.iter().map(move |node| (*node, missing))));
-    let refuses = |one, other| refusals.iter().any(|it| it.by.contains(one) && it.refused.contains(other));
-    finding.kind == Kind::NotConnected
-        && !pairs.is_empty()
-        && pairs.iter().all(|(one, other)| refuses(one, other) || refuses(other, one))
+    let refuses = |one, other| refusals.iter().any(|it| it.by.contains(&one) && it.refused.contains(&other));
+    let is_refused = |other: u32| finding.nodes.iter().all(|&node| refuses(node, other) || refuses(other, node));
+    finding.causes.iter().any(|cause| match cause {
+        FindingCause::NotConnected(missing) => missing.iter().all(|other| is_refused(other.0)),
+        _ => false,
+    })
 }
 
 impl<'a> Refusal<'a> {
-    /// Reads "refused node 1: WHY", and "node 0 refuses this node: WHY", where WHY may begin like the former.
     fn of(finding: &'a Finding) -> Option<Refusal<'a>> {
-        if finding.kind != Kind::Refused || finding.nodes.is_empty() {
-            return None;
-        }
-        let sent = |text: &'a str| {
-            let (head, why) = text.strip_prefix("refused node ")?.split_once(": ")?;
-            let (node, manner) = head.split_at(head.find(' ').unwrap_or(head.len()));
-            Some((node.parse::<u32>().ok()?, manner, why))
-        };
-        if let Some((node, manner, why)) = sent(&finding.text) {
-            return Some(Refusal { by: finding.nodes.clone(), refused: vec![node], manner, why });
-        }
-        let (by, rest) = finding.text.strip_prefix("node ")?.split_once(" refuses this node: ")?;
-        let (manner, why) = sent(rest).map_or(("", rest), |(_, manner, why)| (manner, why));
-        Some(Refusal { by: vec![by.parse().ok()?], refused: finding.nodes.clone(), manner, why })
+        finding.causes.iter().find_map(|cause| {
+            let (by, refused, refusal) = match cause {
+                FindingCause::Refuses(refusal) => (finding.nodes.clone(), vec![refusal.peer.0], refusal),
+                FindingCause::RefusedBy(refusal) => (vec![refusal.peer.0], finding.nodes.clone(), refusal),
+                _ => return None,
+            };
+            let why = finding.text.get(refusal.why_at as usize..)?;
+            Some(Refusal { by, refused, span: refusal.span, why })
+        })
     }
 
     fn add(&mut self, other: Refusal<'_>) {
@@ -101,7 +96,7 @@ impl<'a> Refusal<'a> {
 impl<'a> Item<'a> {
     fn refusal_like(&mut self, other: &Refusal<'_>) -> Option<&mut Refusal<'a>> {
         let Item::Refusal(known) = self else { return None };
-        ((known.manner, known.why) == (other.manner, other.why)).then_some(known)
+        ((known.span, known.why) == (other.span, other.why)).then_some(known)
     }
 
     fn similar_to(&mut self, other: &Finding) -> Option<&mut Vec<&'a Finding>> {
@@ -114,8 +109,8 @@ impl<'a> Item<'a> {
 
     fn paragraphs(&self) -> Vec<String> {
         match self {
-            Item::Refusal(Refusal { by, refused, manner, why }) => {
-                vec![format!("{}: refused {}{manner}: {why}", named(by), named(refused))]
+            Item::Refusal(Refusal { by, refused, span, why }) => {
+                vec![format!("{}: refused {}{span}: {why}", named(by), named(refused))]
             }
             Item::Similar(findings) if findings.len() == 1 => vec![findings[0].with_remedy()],
             Item::Similar(findings) => {
@@ -144,8 +139,11 @@ mod tests {
     use super::*;
 
     fn summary(findings: &[(Kind, &[u32], &str)]) -> Vec<String> {
-        let finding =
-            |&(kind, nodes, text): &(Kind, &[u32], &str)| Finding { nodes: nodes.to_vec(), ..Finding::new(kind, text) };
+        let finding = |&(kind, nodes, text): &(Kind, &[u32], &str)| Finding {
+            nodes: nodes.to_vec(),
+            causes: protocol::phrases::causes_of_finding(text),
+            ..Finding::new(kind, text)
+        };
         summarise(&Vec::from_iter(findings.iter().map(finding)))
     }
 

@@ -22,7 +22,7 @@ pub struct Voters {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
-    Available,
+    Healthy,
     /// The voter is connected, but may never store another write.
     Impaired,
     Absent,
@@ -69,7 +69,7 @@ impl Voters {
     ) -> Voters {
         let leads = |node: &Node| node.status.as_ref().is_some_and(|status| status.role == Role::Leader);
         let has_leader = nodes.iter().any(leads);
-        // A node that answers clients still counts as unavailable while it is not connected to the leader.
+        // A node that answers clients still counts as absent while it is not connected to the leader.
         let is_up = |node: &Node| {
             let is_connected = node.id.is_some_and(&is_connected);
             match node.has_cluster() {
@@ -115,10 +115,10 @@ impl Voters {
         self.states.keys().copied()
     }
 
-    /// Adds or replaces a voter that is available and connected with all others. It has not checked a witness yet.
+    /// Adds or replaces a voter that is healthy and connected with all others. It has not checked a witness yet.
     pub fn add(&mut self, id: u32) {
         self.has_failover = false;
-        self.states.insert(id, State::Available);
+        self.states.insert(id, State::Healthy);
         self.broken_links.retain(|(from, to)| *from != id && *to != id);
     }
 
@@ -136,10 +136,10 @@ impl Voters {
         has_majority.then(|| self.dependable().len().saturating_sub(needed))
     }
 
-    /// Returns available voters that are all connected with each other. Any majority among them can elect its longest
+    /// Returns healthy voters that are all connected with each other. Any majority among them can elect its longest
     /// log, which a majority with a broken link may be unable to do.
     fn dependable(&self) -> BTreeSet<u32> {
-        let mut voters: BTreeSet<u32> = self.ids().filter(|id| self.states[id] == State::Available).collect();
+        let mut voters: BTreeSet<u32> = self.ids().filter(|id| self.states[id] == State::Healthy).collect();
         let is_broken =
             |one, other| self.broken_links.contains(&(one, other)) || self.broken_links.contains(&(other, one));
         loop {
@@ -157,7 +157,7 @@ impl State {
         match (is_up, is_impaired) {
             (false, _) => State::Absent,
             (true, true) => State::Impaired,
-            (true, false) => State::Available,
+            (true, false) => State::Healthy,
         }
     }
 }
@@ -188,17 +188,17 @@ mod tests {
     }
 
     #[test]
-    fn only_available_voters_that_reach_each_other_are_counted_on_c175() {
+    fn only_healthy_voters_that_reach_each_other_are_counted_on_c175() {
         let tolerated = |states: &[State], broken_links: &[(u32, u32)]| {
             let states = (0..).zip(states.iter().copied()).collect();
             Voters { states, broken_links: broken_links.iter().copied().collect(), has_failover: false }
                 .failures_tolerated()
         };
-        assert_eq!(tolerated(&[Available; 4], &[]), Some(1));
-        assert_eq!(tolerated(&[Available, Available, Impaired], &[]), Some(0));
+        assert_eq!(tolerated(&[Healthy; 4], &[]), Some(1));
+        assert_eq!(tolerated(&[Healthy, Healthy, Impaired], &[]), Some(0));
         assert_eq!(tolerated(&[Impaired; 3], &[]), Some(0), "slow disks still complete writes");
-        assert_eq!(tolerated(&[Available, Absent, Absent], &[]), None);
-        assert_eq!(tolerated(&[Available; 3], &[(1, 2)]), Some(0));
-        assert_eq!(tolerated(&[Available; 5], &[(1, 2), (3, 1), (1, 4)]), Some(1), "all lead to one node");
+        assert_eq!(tolerated(&[Healthy, Absent, Absent], &[]), None);
+        assert_eq!(tolerated(&[Healthy; 3], &[(1, 2)]), Some(0));
+        assert_eq!(tolerated(&[Healthy; 5], &[(1, 2), (3, 1), (1, 4)]), Some(1), "all lead to one node");
     }
 }

@@ -1,5 +1,6 @@
 //! Encoders and decoders for all types. `protocol/spec/README.md` has the byte layouts.
 
+mod cause;
 mod command;
 mod configuration;
 mod entry;

@@ -2,6 +2,7 @@
 
 use bytes::BufMut;
 
+use super::cause;
 use crate::error::DecodeError;
 use crate::ids::{ClusterId, Index, NodeId, Term};
 use crate::reply::{Build, MemberStatus, NodeStatus, Role};
@@ -42,7 +43,13 @@ impl NodeStatus {
             + self.notes.iter().map(bytes_len).sum::<usize>()
             + 4
             + self.counters.iter().map(|(name, _)| COUNTER_BYTES_MIN + name.len()).sum::<usize>()
-            + self.build.encoded_len()
+            + if self.has_build() { self.build.encoded_len() } else { 0 }
+            + self.causes.as_deref().map_or(0, cause::encoded_len)
+    }
+
+    /// Whether the build is encoded. The status of older nodes ends before it.
+    fn has_build(&self) -> bool {
+        self.build != Build::default() || self.causes.is_some()
     }
 
     pub(crate) fn encode(&self, out: &mut impl BufMut) {
@@ -70,7 +77,12 @@ impl NodeStatus {
             put_bytes(out, name.as_bytes());
             out.put_u64_le(*count);
         });
-        self.build.encode(out);
+        if self.has_build() {
+            self.build.encode(out);
+        }
+        if let Some(causes) = &self.causes {
+            cause::encode(causes, out);
+        }
     }
 
     pub(crate) fn decode(fields: &mut Fields<'_>) -> Result<Self, DecodeError> {
@@ -98,6 +110,7 @@ impl NodeStatus {
             notes: fields.list(NOTE_BYTES_MIN, "notes", |fields| fields.text("note").map(str::to_owned))?,
             counters: fields.list(COUNTER_BYTES_MIN, "counters", counter)?,
             build: Build::decode(fields)?,
+            causes: if fields.rest().is_empty() { None } else { Some(cause::decode(fields)?) },
         };
         let newer = fields.rest().len();
         fields.take(newer, "fields of a newer version")?;
@@ -105,21 +118,13 @@ impl NodeStatus {
     }
 }
 
-/// An empty `Build` adds no bytes to the status, so the encoding matches that of older nodes, which lack these fields.
 impl Build {
-    fn is_known(&self) -> bool {
-        *self != Self::default()
-    }
-
     fn encoded_len(&self) -> usize {
         let formats = self.formats.iter().map(|(name, _)| FORMAT_BYTES_MIN + name.len()).sum::<usize>();
-        if self.is_known() { bytes_len(&self.version) + bytes_len(&self.commit) + 4 + formats } else { 0 }
+        bytes_len(&self.version) + bytes_len(&self.commit) + 4 + formats
     }
 
     fn encode(&self, out: &mut impl BufMut) {
-        if !self.is_known() {
-            return;
-        }
         put_bytes(out, self.version.as_bytes());
         put_bytes(out, self.commit.as_bytes());
         put_list(out, &self.formats, |out, (name, version)| {

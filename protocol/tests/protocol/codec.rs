@@ -63,21 +63,27 @@ fn a_stream_split_anywhere_yields_the_same_frames() {
     }
 }
 
-/// Returns the sample as an older sender would encode it: a status without its `build` field, or a HELLO without its `life` field.
-fn older<'a>(sample: &Sample<'a>) -> Option<(usize, Sample<'a>)> {
+/// Returns the sample as older senders would encode it, each with its length: a status without its causes or its build,
+/// or a HELLO without its `life` field.
+fn older<'a>(sample: &Sample<'a>) -> Vec<(usize, Sample<'a>)> {
     let whole = sample.encode().len();
     let mut sample = sample.clone();
     match &mut sample {
         Sample::Reply(Reply { body: ReplyBody::Status(status), .. }) => {
-            status.build = Default::default();
-            Some((sample.encode().len(), sample))
+            if status.causes.take().is_none() {
+                status.build = Default::default();
+            }
+            let length = sample.encode().len();
+            let mut versions = if length < whole { older(&sample) } else { Vec::new() };
+            versions.push((length, sample));
+            versions
         }
         Sample::Hello(hello) | Sample::HelloReply(HelloReply::Accepted(hello)) if hello.purpose != Purpose::Client => {
             let life = 36 + 8 * hello.life.numbers.len();
             hello.life = Life::default();
-            Some((whole - life, sample))
+            vec![(whole - life, sample)]
         }
-        _ => None,
+        _ => Vec::new(),
     }
 }
 
@@ -93,9 +99,9 @@ fn a_truncated_frame_needs_more_and_a_truncated_payload_is_an_error() {
         for cut in 16..bytes.len() {
             let frame = raw_frame(kind as u8, kind.head_bytes(), &bytes[16..cut]);
             let received = Sample::receive(&frame);
-            match &older {
-                Some((end, older)) if *end == cut => assert_eq!(received.as_ref(), Ok(older)),
-                _ => assert!(matches!(received, Err(Refused::Decode(_))), "cut at {cut}"),
+            match older.iter().find(|(end, _)| *end == cut) {
+                Some((_, older)) => assert_eq!(received.as_ref(), Ok(older)),
+                None => assert!(matches!(received, Err(Refused::Decode(_))), "cut at {cut}"),
             }
         }
     });

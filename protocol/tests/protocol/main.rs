@@ -5,6 +5,7 @@ mod codec;
 mod common;
 mod hello;
 mod history;
+mod phrases;
 mod refusals;
 mod roles;
 mod roster;

@@ -22,7 +22,7 @@ use protocol::format::{Hello, HelloReply, Member, Purpose, Refusal};
 use protocol::reply::Reason;
 
 use super::dial::{Attempt, Dial};
-use super::greeting::{check_answer, greet_node, refused_as, take_cluster, with_cluster};
+use super::greeting::{OwnRefusal, check_answer, greet_node, take_cluster, with_cluster};
 use crate::limits;
 use crate::replica::{self, Input, Replica, is_known_by_url};
 use address_check::AddressCheck;
@@ -308,7 +308,7 @@ impl<K: Copy + Ord> Links<K> {
             Err(refusal) => {
                 let sent = with_cluster(&refusal, &hello, replica);
                 if hello.purpose == Purpose::Peer {
-                    replica.step(now, Input::Refused { hello, text: refusal.text });
+                    replica.step(now, refusal.into_input(hello));
                 }
                 return self.refuse(key, sent);
             }
@@ -376,9 +376,10 @@ impl<K: Copy + Ord> Links<K> {
                 route.dial.failed(now);
                 route.dial.refused(now);
             }
-            replica.step(now, Input::Refused { hello, text: refusal.text.clone() });
+            let sent = refusal.frame();
+            replica.step(now, refusal.into_input(hello));
             // The peer has already admitted this node, so send it the reason for closing.
-            return self.refuse(key, refusal);
+            return self.refuse(key, sent);
         }
         if let Some(why) = self.why_unproven(now, &hello, is_at_recorded_address, replica) {
             return (None, LinkAction::Drop(why));
@@ -480,13 +481,8 @@ impl<K: Copy + Ord> Links<K> {
                 route.dial.refused(now);
             }
         }
-        let about = format!("refused node {}: ", self.own);
-        let why = refusal.text.strip_prefix(&about).unwrap_or(&refusal.text);
-        let (by, text) = match by {
-            Target::Node(node) => (Some(node), format!("node {node} refuses this node: {why}")),
-            _ => (None, format!("a member of the cluster refuses this node: {why}")),
-        };
-        replica.step(now, Input::TurnedAway { by, reason: refusal.reason, text });
+        let by = if let Target::Node(node) = by { Some(node) } else { None };
+        replica.step(now, Input::TurnedAway { by, reason: refusal.reason, text: refusal.text.clone() });
         LinkAction::Drop("it refuses this node")
     }
 
@@ -498,7 +494,7 @@ impl<K: Copy + Ord> Links<K> {
         let Some((hello, Err(removed @ replica::Refusal::Removed(_)))) = hello.map(|it| (it, replica.admit(it))) else {
             return Some((key, (None, LinkAction::Drop("it does not belong to this cluster"))));
         };
-        let refusal = refused_as(&removed, hello);
+        let refusal = OwnRefusal::of(&removed, hello).frame();
         self.closed(now, key, replica);
         self.add(now, key, Stage::Closing, false);
         Some((key, (Some(HelloReply::Refused(refusal)), LinkAction::Close)))

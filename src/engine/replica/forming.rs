@@ -84,7 +84,7 @@ impl Forming {
     fn store_identity(&mut self, now: Time, identity: ClusterIdentity, local: &mut Local) {
         for (hello, refusal) in local.formation.non_members() {
             local.effects.disconnect.push(hello.node);
-            local.refused(now, &hello, refusal.text_for(&hello));
+            local.refused(now, &hello, refusal.finding_for(&hello));
         }
         local.effects.members = Some(local.formation.places());
         local.effects.append = Some(raft::Append {

@@ -3,8 +3,10 @@
 use std::sync::Arc;
 
 use base::time::Time;
+use health::Finding;
 use kv::Store;
 use protocol::NodeId;
+use protocol::cause::Advice;
 use protocol::command::Command;
 use protocol::format::{ClusterIdentity, Hello};
 use protocol::reply::Reason;
@@ -168,33 +170,34 @@ impl Local {
     }
 
     /// Notes that this node has refused a peer.
-    pub fn refused(&mut self, now: Time, hello: &Hello, mut text: String) {
+    pub fn refused(&mut self, now: Time, hello: &Hello, mut finding: Finding) {
         if let Some(way_out) = self.formation.note_outdated(hello) {
-            text = format!("{text}. {way_out}");
+            finding = finding.advising(Advice::Recover, &format!(". {way_out}"));
         }
-        self.names_changed |= self.formation.refused(now, hello, text.clone());
-        self.effects.warnings.push(text);
+        self.names_changed |= self.formation.refused(now, hello, finding.clone());
+        self.effects.warnings.push(finding.text);
     }
 
     /// Handles a peer's refusal of this node.
-    pub fn turned_away(&mut self, by: Option<NodeId>, reason: Reason, text: String, is_member: bool) {
-        let refusal = ReceivedRefusal::decode(text.clone());
-        if let Some(stop) = stale_disks::stop_if_unfit(reason, &refusal, &self.formation, &self.settings, is_member) {
+    pub fn turned_away(&mut self, by: Option<NodeId>, reason: Reason, text: &str, is_member: bool) {
+        let refusal = ReceivedRefusal::decode(self.settings.id, by, text);
+        if let Some(stop) = stale_disks::stop_if_outdated(reason, &refusal, &self.formation, &self.settings, is_member)
+        {
             if stop.mark == Some(Mark::Removed) {
                 self.calls.removed(self.settings.id);
             }
             self.effects.stop = Some(stop);
         }
+        self.effects.warnings.push(refusal.finding.text.clone());
         self.names_changed |= self.formation.turned_away(by, refusal);
-        self.effects.warnings.push(text);
         self.effects.warnings.extend(self.formation.replaced_cluster());
     }
 
     /// Logs that `holder` has writes which a leader lacks, and shows it in the status.
     pub fn report_fork(&mut self, now: Time, holder: NodeId) {
-        let text = stale_disks::explain_fork(holder);
-        self.formation.show_in_status(now, text.clone());
-        self.effects.warnings.push(text);
+        let finding = stale_disks::explain_fork(holder);
+        self.formation.show_in_status(now, finding.clone());
+        self.effects.warnings.push(finding.text);
         self.names_changed = true;
     }
 

@@ -44,6 +44,7 @@ mod writes;
 use std::sync::Arc;
 
 use base::time::Time;
+use health::Finding;
 use kv::Store;
 use protocol::format::Hello;
 use protocol::message::{Capacity, Envelope};
@@ -230,11 +231,11 @@ impl Replica {
 
             (phase, Input::Control { from, message }) => local.control(now, from, message, phase.raft()),
             (phase, Input::TurnedAway { by, reason, text }) => {
-                local.turned_away(by, reason, text, phase.raft().is_some())
+                local.turned_away(by, reason, &text, phase.raft().is_some())
             }
             (_, Input::Connected(hello)) => self.connected(now, &hello),
             (_, Input::Disconnected(node)) => self.disconnected(now, node),
-            (_, Input::Refused { hello, text }) => self.refused(now, &hello, text),
+            (_, Input::Refused { hello, finding }) => self.refused(now, &hello, *finding),
             (_, Input::Dialled { node, address }) => local.formation.dialled(node, address),
             (_, Input::ClusterAnswered { cluster, address }) => local.formation.cluster_answered(now, cluster, address),
             (_, Input::Reached(hello)) => local.formation.reached(&hello),
@@ -394,7 +395,7 @@ impl Replica {
     fn connected(&mut self, now: Time, hello: &Hello) {
         self.disconnected(now, hello.node);
         if let Err(refusal) = self.local.connected(now, hello) {
-            return self.refused(now, hello, refusal.text_for(hello));
+            return self.refused(now, hello, refusal.finding_for(hello));
         }
         if let (Phase::Member(member), true) = (&mut self.phase, self.local.formation.has_member(hello.node)) {
             member.raft_mut().step(now, raft::Input::Connected(hello.node));
@@ -409,8 +410,8 @@ impl Replica {
         }
     }
 
-    fn refused(&mut self, now: Time, hello: &Hello, text: String) {
-        self.local.refused(now, hello, text);
+    fn refused(&mut self, now: Time, hello: &Hello, finding: Finding) {
+        self.local.refused(now, hello, finding);
         if let Phase::Member(member) = &mut self.phase {
             member.refused(now, hello, &mut self.local);
         }

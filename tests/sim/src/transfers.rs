@@ -265,7 +265,7 @@ impl World {
         let answer = greet_node(&hello, &process.replica);
         let is_refused = answer.is_err();
         let mut frames = Vec::new();
-        answer.map_or_else(HelloReply::Refused, HelloReply::Accepted).encode(&mut frames);
+        answer.map_or_else(|refusal| HelloReply::Refused(refusal.frame()), HelloReply::Accepted).encode(&mut frames);
         if !is_refused {
             let connection = process.bulk.worker.server.open(now, Some(hello.node), &mut frames);
             process.bulk.serving.insert(number, Serving { connection, arrived: VecDeque::new() });

@@ -1,5 +1,7 @@
 //! Strategies for the frames that clients exchange with nodes.
 
+use raftkv_protocol::cause::{Advice, FindingCause, PeerRefusal, RefusalSpan};
+
 use super::*;
 
 prop_compose! {
@@ -245,6 +247,20 @@ prop_compose! {
     }
 }
 
+fn cause() -> impl Strategy<Value = FindingCause> {
+    let spans = vec![RefusalSpan::Indefinite, RefusalSpan::ForNow, RefusalSpan::ForSeconds];
+    let refusal = (any::<u32>(), prop::sample::select(spans), any::<u32>())
+        .prop_map(|(peer, span, why_at)| PeerRefusal { peer: NodeId(peer), span, why_at });
+    let advice = vec![Advice::Recover, Advice::ReplaceMember, Advice::AddMember, Advice::AddMemberWithEtcdctl];
+    prop_oneof![
+        Just(FindingCause::PairWaits),
+        vec(any::<u32>().prop_map(NodeId), 0..3).prop_map(FindingCause::NotConnected),
+        refusal.clone().prop_map(FindingCause::Refuses),
+        refusal.prop_map(FindingCause::RefusedBy),
+        (prop::sample::select(advice), any::<u32>()).prop_map(|(advice, at)| FindingCause::Advises { advice, at }),
+    ]
+}
+
 prop_compose! {
     pub(super) fn node_status()(
         ids: (u32, u64, u64, Option<u32>),
@@ -255,6 +271,7 @@ prop_compose! {
         notes in vec(".{0,30}", 0..3),
         counters in vec((".{0,12}", any::<u64>()), 0..4),
         build in (".{1,8}", ".{0,8}", vec((".{0,8}", any::<u32>()), 0..4)),
+        causes in vec((any::<u32>(), cause()), 0..4),
     ) -> NodeStatus {
         let member = |(member, connected): (Member, bool)| MemberStatus {
             id: member.id,
@@ -278,6 +295,7 @@ prop_compose! {
             notes,
             counters,
             build: Build { version: build.0, commit: build.1, formats: build.2 },
+            causes: Some(causes),
         }
     }
 }

@@ -2,6 +2,8 @@
 
 use raftkv_protocol::message::DigestCheck;
 
+use raftkv_protocol::cause::{Advice, FindingCause, PeerRefusal, RefusalSpan};
+
 use super::*;
 
 pub(super) fn members(incarnations: [u64; 3]) -> Vec<Member> {
@@ -309,6 +311,11 @@ pub(super) fn replies() -> Vec<Described> {
             found(50, ReplyBody::Status(Box::new(with_build()))),
         ),
         (
+            "node_status_with_causes",
+            "The same with two notes and their causes.",
+            found(50, ReplyBody::Status(Box::new(with_causes()))),
+        ),
+        (
             "snapshot",
             "Node 2 has taken a snapshot that ends at (4, 50), of 8,192 bytes.",
             found(
@@ -362,6 +369,7 @@ pub(super) fn node_status() -> NodeStatus {
         notes: vec!["node 2 is not connected".to_owned()],
         counters: vec![("puts".to_owned(), 30), ("gets".to_owned(), 7)],
         build: Build::default(),
+        causes: None,
     }
 }
 
@@ -373,6 +381,16 @@ pub(super) fn with_build() -> NodeStatus {
         formats: formats.map(|(name, version)| (name.to_owned(), version)).to_vec(),
     };
     NodeStatus { build, ..node_status() }
+}
+
+fn with_causes() -> NodeStatus {
+    let notes = ["not connected: node 2", "refused node 2: its disk is new; replace it"];
+    let causes = vec![
+        (0, FindingCause::NotConnected(vec![NodeId(2)])),
+        (1, FindingCause::Refuses(PeerRefusal { peer: NodeId(2), span: RefusalSpan::Indefinite, why_at: 16 })),
+        (1, FindingCause::Advises { advice: Advice::ReplaceMember, at: 31 }),
+    ];
+    NodeStatus { notes: notes.map(str::to_owned).into(), causes: Some(causes), ..with_build() }
 }
 
 pub(super) fn peer_messages() -> Vec<Described> {

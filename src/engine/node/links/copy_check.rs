@@ -9,13 +9,13 @@
 //! counts as gone only after a whole [`Pass`] over all of them (C-176).
 
 use base::time::{Span, Time};
-use protocol::format::{Hello, HelloReply, Member, Refusal, Start};
+use protocol::format::{Hello, HelloReply, Member, Start};
 use protocol::reply::Reason;
 use protocol::{Index, NodeId, Term};
 
 use super::{Connection, LinkAction, Links, Route, Stage, Target};
 use crate::limits;
-use crate::node::greeting::refused_as;
+use crate::node::greeting::OwnRefusal;
 use crate::replica::{self, Replica};
 
 /// The check of whether one process runs on a member's original data directory or on a copy.
@@ -74,9 +74,9 @@ impl Pass {
 
 impl<K: Copy + Ord> Links<K> {
     /// Refuses a known copy, even while the original is down.
-    pub(super) fn refuse_copy(&self, hello: &Hello) -> Result<(), Refusal> {
+    pub(super) fn refuse_copy(&self, hello: &Hello) -> Result<(), OwnRefusal> {
         match self.state_of(hello) {
-            Some(State::Copy) => Err(refused_as(&replica::Refusal::Copy(hello.node), hello)),
+            Some(State::Copy) => Err(OwnRefusal::of(&replica::Refusal::Copy(hello.node), hello)),
             _ => Ok(()),
         }
     }

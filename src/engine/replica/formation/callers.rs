@@ -4,7 +4,9 @@
 use std::collections::BTreeMap;
 
 use base::time::{Span, Time};
+use health::{Finding, Kind};
 use protocol::ClusterId;
+use protocol::cause::Advice;
 use protocol::format::{Hello, Member};
 use protocol::member_list::BackupMark;
 
@@ -33,11 +35,11 @@ pub(super) struct Callers {
     /// When this process received its cluster identity.
     pub(super) founded: Option<Time>,
     /// The time until which no cluster is formed, and the reason.
-    pub(super) blocked: Option<(Time, String)>,
-    /// The time and the text of the latest call that `status` shows.
-    pub(super) reported: Option<(Time, String)>,
+    pub(super) blocked: Option<(Time, Finding)>,
+    /// The latest call that `status` shows, and its time.
+    pub(super) reported: Option<(Time, Finding)>,
     /// The reason why this node serves no clients.
-    pub(super) stopped: Option<String>,
+    pub(super) stopped: Option<Finding>,
 }
 
 impl Formation {
@@ -100,17 +102,24 @@ impl Formation {
                 "{claim}, which was restored or forced. If that cluster is retired, stop its node. If it is in use, stop this \
                  node, move this node's data directory away, and start it with --initial-cluster-state=existing"
             ),
-            Decision::Report(why) => self.callers.reported.insert((now, explain(why, &claim, &caller))).1.clone(),
+            Decision::Report(why) => {
+                let text = explain(why, &claim, &caller);
+                self.callers.reported = Some((now, Finding::new(Kind::Refused, &text)));
+                text
+            }
             Decision::Block(why) => {
-                let mut text = format!("no new cluster is formed: {}", explain(why, &claim, &caller));
+                let text = format!("no new cluster is formed: {}", explain(why, &claim, &caller));
+                let mut finding = Finding::new(Kind::Refused, text);
                 if why == Why::OlderCluster {
-                    text += &format!(
+                    let clause = format!(
                         ". If it has a leader, and only this node's data is lost, run `raftkv member replace {}` on the \
                          leader's machine",
                         self.id
                     );
+                    finding = finding.advising(Advice::ReplaceMember, &clause);
                 }
-                self.callers.blocked.insert((now + CALL_KEPT, text)).1.clone()
+                self.callers.blocked = Some((now + CALL_KEPT, finding.clone()));
+                finding.text
             }
             Decision::Stop => self.stop_serving(&claim),
             Decision::Join(id) => {
@@ -164,24 +173,32 @@ impl Formation {
     fn stop_serving(&mut self, claim: &str) -> String {
         let is_alone = self.members.len() == 1;
         let remedy = match (&self.enrolled, is_alone) {
-            (Some(_), true) => "To rejoin that cluster, stop this node, move its data directory away, and start it again. If \
-                                that cluster is retired, or has this address by mistake, keep the data: stop its calls, \
-                                and start this node once with --force-new-cluster"
-                .to_owned(),
-            (None, true) => format!(
-                "If that cluster is retired, such as after a restore, keep the data: stop that cluster's nodes, and restart \
-                 this one. Otherwise that cluster lists it as a member with another data directory, which was lost. Then \
-                 stop this node, move its data directory away, start it with all members of that cluster in `peers`, and \
-                 admit it with `raftkv member replace {}`",
-                self.id
-            ),
-            (_, false) => "Stop the nodes of this cluster, and mount their volumes. If those are lost, move the new data \
-                           directories away and join that cluster, or use `raftkv recover` if it has no majority left. If it is \
-                           retired, stop its nodes, and restart this one"
-                .to_owned(),
+            (Some(_), true) => {
+                "To rejoin that cluster, stop this node, move its data directory away, and start it again. If that \
+                 cluster is retired, or has this address by mistake, keep the data: stop its calls, and start this node \
+                 once with --force-new-cluster"
+            }
+            (None, true) => {
+                "If that cluster is retired, such as after a restore, keep the data: stop that cluster's nodes, and \
+                 restart this one. Otherwise that cluster lists it as a member with another data directory, which was lost"
+            }
+            (_, false) => {
+                "Stop the nodes of this cluster, and mount their volumes. If those are lost, move the new data \
+                 directories away and join that cluster, or use `raftkv recover` if it has no majority left. If it is \
+                 retired, stop its nodes, and restart this one"
+            }
         };
-        let reason = || format!("this node has formed a second cluster, and serves no clients: {claim}. {remedy}");
-        let reason = self.callers.stopped.get_or_insert_with(reason).clone();
+        let text = format!("this node has formed a second cluster, and serves no clients: {claim}. {remedy}");
+        let mut finding = Finding::new(Kind::Refused, text);
+        if is_alone && self.enrolled.is_none() {
+            let clause = format!(
+                ". Then stop this node, move its data directory away, start it with all members of that cluster in \
+                 `peers`, and admit it with `raftkv member replace {}`",
+                self.id
+            );
+            finding = finding.advising(Advice::ReplaceMember, &clause);
+        }
+        let reason = self.callers.stopped.get_or_insert(finding).text.clone();
         if let Some(enrolled) = self.enrolled.as_mut().filter(|_| is_alone) {
             enrolled.change(|record| record.second_cluster = Some(reason.clone()));
         }

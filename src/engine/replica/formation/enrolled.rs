@@ -130,7 +130,7 @@ impl Formation {
     /// Whether this node, if it has no cluster, is known to wait only for other founders or for MemberAdd (C-177).
     /// Silence proves little, because a firewall may keep a leader's calls away, so the answers to its own calls count.
     pub(in crate::replica) fn awaits_deployer(&self) -> bool {
-        let is_not_added = self.turned_away.values().any(|answer| answer.is_not_added);
+        let is_not_added = self.turned_away.values().any(|answer| answer.facts.is_not_added);
         match self.callers.is_wanted {
             Some(true) => false,
             _ if is_not_added => true,
@@ -150,7 +150,10 @@ impl Formation {
             return None;
         }
         enrolled.report_due = now + Span::millis(limits::FORMATION_REPORT_MS);
-        self.blocker().cloned().or_else(|| self.wait().map(|wait| format!("no cluster yet: {wait}")))
+        match self.blocker() {
+            Some(blocker) => Some(blocker.text.clone()),
+            None => self.wait().map(|wait| format!("no cluster yet: {}", wait.text)),
+        }
     }
 
     /// Keeps the committed members in the record. The members of older entries are skipped, such as those that a node
@@ -175,7 +178,7 @@ impl Formation {
     pub(in crate::replica) fn replaced_cluster(&self) -> Option<String> {
         let record = &self.enrolled.as_ref()?.record;
         let answers = self.members.iter().filter_map(|member| self.turned_away.get(&Some(member.id)));
-        let clusters = Vec::from_iter(answers.filter_map(|answer| answer.other_cluster));
+        let clusters = Vec::from_iter(answers.filter_map(|answer| answer.facts.other_cluster));
         let has_most = |one: &&ClusterId| 2 * clusters.iter().filter(|it| it == one).count() > self.members.len();
         let is_deliberate = record.intent == Intent::Restored || record.is_forced;
         let other = clusters.iter().find(has_most).filter(|_| !is_deliberate)?;

@@ -1,7 +1,8 @@
 //! Describes the state of formation to the operator: what a node waits for, the findings for the status, and warnings
 //! about the `peers` setting.
 
-use health::{Finding, Kind, peer};
+use health::{Finding, Kind, named, peer};
+use protocol::cause::{Advice, FindingCause};
 use protocol::format::Member;
 use protocol::roster::Listing;
 
@@ -23,17 +24,18 @@ const END_THE_MOVE: &str = "Start raftkv on every member in etcd's file, learner
                             with --force-new-cluster";
 
 impl Formation {
-    /// The message that explains why this node has no cluster yet, and how the wait can end.
-    pub(super) fn wait(&self) -> Option<String> {
+    /// The finding that explains why this node has no cluster yet, and how the wait can end.
+    pub(super) fn wait(&self) -> Option<Finding> {
         let own = &self.own().filter(|_| self.identity().is_none())?.peer_address;
         let founders = self.members.len();
         let missing = Vec::from_iter(self.unconnected().map(|member| &*member.peer_address));
         let precondition = if self.callers.include_cluster_without_token() { STOP_CALLERS } else { "" };
-        Some(match &self.enrolled {
-            Some(_) if !self.has_id() && self.callers.is_wanted != Some(true) => format!(
-                "waiting for the call of a leader that has a member at {own}. If there is none, `etcdctl member add` \
-                 adds it. {FOUND_ANEW}{precondition}"
-            ),
+        if self.enrolled.is_some() && !self.has_id() && self.callers.is_wanted != Some(true) {
+            let text = format!("waiting for the call of a leader that has a member at {own}");
+            let ways_out = format!(". If there is none, `etcdctl member add` adds it. {FOUND_ANEW}{precondition}");
+            return Some(Finding::new(Kind::NotFormed, text).advising(Advice::AddMemberWithEtcdctl, &ways_out));
+        }
+        let text = match &self.enrolled {
             Some(_) if self.joins => format!(
                 "waiting for a leader to admit this node, which takes a majority of the members. If they have none, \
                  `raftkv status` at one that has data names the way out. {FOUND_ANEW}{precondition}"
@@ -58,8 +60,12 @@ impl Formation {
             None if missing.is_empty() => {
                 format!("all nodes are connected: waiting for node {} to form the cluster", self.members[0].id)
             }
-            None => format!("waiting for {} of {founders}: {}", missing.len(), self.unconnected_nodes()),
-        })
+            None => {
+                let ids = Vec::from_iter(self.unconnected().map(|member| member.id));
+                format!("waiting for {} of {founders}: {}", ids.len(), named(&ids))
+            }
+        };
+        Some(Finding::new(Kind::NotFormed, text))
     }
 
     /// The addition to a founder's wait if its founders are not those in its flags (C-134).
@@ -80,27 +86,36 @@ impl Formation {
     /// The reason why this node is no working member: another cluster, a peer's refusal, or else what it waits for,
     /// unless that is the nodes in its `peers` setting.
     pub(in crate::replica) fn why_not_formed(&self) -> Option<String> {
-        let refused =
-            self.turned_away.values().map(|refusal| &refusal.text).next().filter(|_| self.identity().is_none());
+        if let Some(blocker) = self.blocker() {
+            return Some(blocker.text.clone());
+        }
+        if self.identity().is_none()
+            && let Some(refusal) = self.turned_away.values().next()
+        {
+            return Some(refusal.finding.text.clone());
+        }
         let wait = match self.enrolled {
-            Some(_) => self.wait(),
-            None => self.joins.then(|| "waiting to be admitted".to_owned()),
+            Some(_) => self.wait()?.text,
+            None if self.joins => "waiting to be admitted".to_owned(),
+            None => return None,
         };
-        self.blocker().or(refused).cloned().or(wait.map(|wait| format!("no cluster yet: {wait}")))
+        Some(format!("no cluster yet: {wait}"))
     }
 
     /// The findings about formation: missing members, unsafe settings and refusals.
     pub(in crate::replica) fn findings(&self) -> Vec<Finding> {
         let mut findings = Vec::new();
-        let mut find = |kind, text: &str| findings.push(Finding::new(kind, text));
         // The obstacles are reported below. Under etcd's flags, a node is refused as a matter of course while it waits.
         let may_waiting_help = self.blocker().is_none() && (self.enrolled.is_some() || self.turned_away.is_empty());
-        if let Some(wait) = self.wait().filter(|_| may_waiting_help) {
-            find(Kind::NotFormed, &wait);
+        if may_waiting_help {
+            findings.extend(self.wait());
         }
-        if self.identity().is_some() && self.unconnected().next().is_some() {
-            find(Kind::NotConnected, &format!("not connected: {}", self.unconnected_nodes()));
+        let missing = Vec::from_iter(self.unconnected().map(|member| member.id));
+        if self.identity().is_some() && !missing.is_empty() {
+            let text = format!("not connected: {}", named(&missing));
+            findings.push(Finding::new(Kind::NotConnected, text).because(FindingCause::NotConnected(missing)));
         }
+        let mut find = |kind, text: &str| findings.push(Finding::new(kind, text));
         for member in self.members.iter().filter(|member| self.unreached.contains(&member.id)) {
             let text = format!(
                 "node {} is connected, but does not answer at its peer address, {}, or its certificate lacks that \
@@ -128,8 +143,8 @@ impl Formation {
                 "its data was damaged or outdated, and is set aside: the cluster's leader will send it a new copy",
             );
         }
-        let refusals = self.blocker().into_iter().chain(self.turned_away.values().map(|refusal| &refusal.text));
-        refusals.for_each(|text| find(Kind::Refused, text));
+        findings.extend(self.blocker().cloned());
+        findings.extend(self.turned_away.values().map(|refusal| refusal.finding.clone()));
         findings.extend(self.unheeded_settings());
         findings
     }
@@ -194,11 +209,5 @@ impl Formation {
             warnings.push(format!("--peers leaves out node {}, which belongs to the cluster", member.id));
         }
         warnings
-    }
-
-    /// The members without a connection, as "node 4" or "nodes 4, 5, 6".
-    fn unconnected_nodes(&self) -> String {
-        let ids = Vec::from_iter(self.unconnected().map(|member| member.id.to_string()));
-        format!("node{} {}", if ids.len() == 1 { "" } else { "s" }, ids.join(", "))
     }
 }

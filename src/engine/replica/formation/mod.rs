@@ -30,6 +30,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use base::time::{Span, Time};
+use health::{Finding, Kind};
 use kv::provisional;
 use protocol::configuration::Configuration;
 use protocol::format::{ClusterIdentity, Hello, Member};
@@ -79,7 +80,7 @@ pub(super) struct Formation {
     members: Vec<Member>,
     links: BTreeMap<NodeId, Connection>,
     /// The newest refusal of each node that has no connection now.
-    refusals: BTreeMap<NodeId, (Time, String)>,
+    refusals: BTreeMap<NodeId, (Time, Finding)>,
     /// The refusal message from each peer that refuses this node.
     turned_away: BTreeMap<Option<NodeId>, ReceivedRefusal>,
     callers: Callers,
@@ -151,7 +152,8 @@ impl Formation {
             unreached: Vec::new(),
             waiting: Vec::new(),
         };
-        formation.callers.stopped = record.and_then(|record| record.second_cluster.clone());
+        let second_cluster = record.and_then(|record| record.second_cluster.as_ref());
+        formation.callers.stopped = second_cluster.map(|text| Finding::new(Kind::Refused, text));
         if let Some(identity) = identity {
             formation.adopt(identity);
         }
@@ -325,11 +327,11 @@ impl Formation {
     }
 
     /// Records a refusal, and whether the node could be admitted. Returns whether the published state has changed.
-    pub(super) fn refused(&mut self, now: Time, hello: &Hello, text: String) -> bool {
+    pub(super) fn refused(&mut self, now: Time, hello: &Hello, finding: Finding) -> bool {
         let waits = self.note_waiting(now, hello);
         // Refusals of other nodes are not kept, which limits the map to one refusal per member and waiting node.
         let node = if waits { Some(hello.node) } else { self.member_for(hello).map(|member| member.id) };
-        self.refusals.extend(node.map(|node| (node, (now, text))));
+        self.refusals.extend(node.map(|node| (node, (now, finding))));
         node.is_some()
     }
 
@@ -342,13 +344,13 @@ impl Formation {
     }
 
     /// The newest refusal of each node that has no connection, and when that was.
-    pub(super) fn refusals(&self) -> Vec<(Time, String)> {
+    pub(super) fn refusals(&self) -> Vec<(Time, Finding)> {
         self.refusals.values().chain(&self.callers.reported).cloned().collect()
     }
 
-    /// Shows the text like a refusal, for as long as its cause recurs.
-    pub(super) fn show_in_status(&mut self, now: Time, text: String) {
-        self.callers.reported = Some((now, text));
+    /// Shows the finding like a refusal, for as long as its cause recurs.
+    pub(super) fn show_in_status(&mut self, now: Time, finding: Finding) {
+        self.callers.reported = Some((now, finding));
     }
 
     /// Whether this node has formed a second cluster by mistake, and therefore serves no clients.
@@ -368,7 +370,7 @@ impl Formation {
     }
 
     /// The reason why another cluster keeps this node from forming one, or from serving.
-    fn blocker(&self) -> Option<&String> {
+    fn blocker(&self) -> Option<&Finding> {
         self.callers.stopped.as_ref().or(self.callers.blocked.as_ref().map(|(_, why)| why))
     }
 

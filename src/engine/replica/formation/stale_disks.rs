@@ -4,7 +4,9 @@
 
 use base::exit;
 use base::time::Time;
+use health::{Finding, Kind};
 use protocol::NodeId;
+use protocol::cause::Advice;
 use protocol::configuration::Configuration;
 use protocol::format::Hello;
 use protocol::message::{AppendReply, Attachment, Envelope, Message};
@@ -163,13 +165,17 @@ fn stop_as_rolled_back(proof: &str) -> Intercepted {
 }
 
 /// Names the node that has writes which a leader lacks, and the operator's two choices (C-284).
-pub fn explain_fork(holder: NodeId) -> String {
-    format!(
+pub fn explain_fork(holder: NodeId) -> Finding {
+    let text = format!(
         "node {holder} has writes that a leader lacks, so other nodes seem to run on copies or volume snapshots. It \
          keeps those writes, and follows no leader without them. To keep them, stop all nodes, and run `raftkv \
-         recover plan` on their data directories. To give them up, stop node {holder}, move its data directory away, \
-         start it, and run `raftkv member replace {holder}`"
-    )
+         recover plan` on their data directories"
+    );
+    let give_up = format!(
+        ". To give them up, stop node {holder}, move its data directory away, start it, and run `raftkv member replace \
+         {holder}`"
+    );
+    Finding::new(Kind::Refused, text).advising(Advice::ReplaceMember, &give_up)
 }
 
 /// Handles a peer's report that a leader has accepted a process start, either the peer's own or another member's.
@@ -196,7 +202,7 @@ pub fn start_reported(
 
 /// Handles a peer's refusal of this node. If this node's data directory is stale, replaced or removed, the node must
 /// not vote, and exits.
-pub fn stop_if_unfit(
+pub fn stop_if_outdated(
     reason: Reason,
     refusal: &ReceivedRefusal,
     formation: &Formation,
@@ -208,13 +214,13 @@ pub fn stop_if_unfit(
     let (mark, outcome) = match reason {
         Reason::Outrun | Reason::ShortLog if formation.identity().is_none() => return None,
         Reason::ShortLog if may_renew => (Some(Mark::ShortLog), ". This node exits"),
-        Reason::Outrun if !refusal.is_permanent => (None, ". This node exits"),
+        Reason::Outrun if !refusal.facts.is_permanent => (None, ". This node exits"),
         Reason::Outrun | Reason::ShortLog => (Some(Mark::Stale), ". This node exits"),
         Reason::Replaced if may_renew && is_member => (Some(Mark::Replaced), ""),
         Reason::Replaced | Reason::Removed => (Some(Mark::Removed), ". This node exits; its data is kept"),
         _ => return None,
     };
-    let mut stop = Stop { exit_code: exit::REFUSED, text: format!("{}{outcome}", refusal.text), mark };
+    let mut stop = Stop { exit_code: exit::REFUSED, text: format!("{}{outcome}", refusal.finding.text), mark };
     if mark == Some(Mark::Removed) && settings.enrolment.is_some() {
         // A supervisor must not restart a member that its deployer has removed.
         stop = Stop { exit_code: exit::OK, text: format!("{REMOVED_FOR_DEPLOYERS}{outcome}"), mark };

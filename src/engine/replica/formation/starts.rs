@@ -1,7 +1,6 @@
 //! Decides which runs (process starts) of connected peers are recorded in the start history, and which are reported to
 //! other nodes (C-38).
 
-use health::NO_CURRENT_MAJORITY;
 use protocol::format::Hello;
 use protocol::starts::StartReport;
 use protocol::{ClusterId, NodeId};
@@ -45,7 +44,10 @@ impl Formation {
             None => "use `raftkv recover`",
         };
         (2 * current <= voters.len()).then(|| {
-            format!("{NO_CURRENT_MAJORITY}. Unless their latest data directories can be put back, stop all members, and {remedy}")
+            format!(
+                "Too many voters have outdated data for an election. Unless their latest data directories can be put \
+                 back, stop all members, and {remedy}"
+            )
         })
     }
 

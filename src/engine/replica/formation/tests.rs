@@ -59,9 +59,9 @@ fn a_refusal_is_not_shown_once_nothing_could_clear_it() {
     let identity = format_of_three();
     let mut zero = node(0, 10, 3, Some(&identity));
     connect(&mut zero, &mut node(1, 11, 3, Some(&identity)));
-    zero.turned_away(None, ReceivedRefusal::decode("a late answer".to_owned()));
-    zero.turned_away(Some(NodeId(2)), ReceivedRefusal::decode("node 2 refuses this node".to_owned()));
-    assert_eq!(notes(&zero), ["not connected: node 2", "node 2 refuses this node"]);
+    zero.turned_away(None, ReceivedRefusal::decode(NodeId(0), None, "a late answer"));
+    zero.turned_away(Some(NodeId(2)), ReceivedRefusal::decode(NodeId(0), Some(NodeId(2)), "why"));
+    assert_eq!(notes(&zero), ["not connected: node 2", "node 2 refuses this node: why"]);
     let mut without_two = Configuration::of(&identity);
     without_two.voters.pop();
     let without_two = Arc::new(without_two);
@@ -121,9 +121,8 @@ fn refusals_under_etcds_flags_name_none_of_raftkvs_settings() {
     let node = hello.node;
     let own = NodeId(0);
     let other_cluster = Refusal::OtherCluster { node, theirs: ClusterId(1), own, ours: ClusterId(2) };
-    assert_eq!(ReceivedRefusal::decode(other_cluster.text_for(&hello)).other_cluster, Some(ClusterId(2)));
     for refusal in [Refusal::OwnNumber(node), Refusal::Removed(node), Refusal::NoCluster { node, own }, other_cluster] {
-        let text = refusal.text_for(&hello);
+        let text = refusal.finding_for(&hello).text;
         assert!(["`peers`", "`data`", "--join"].iter().all(|setting| !text.contains(setting)), "{text}");
     }
 }
@@ -362,12 +361,14 @@ fn refusals_are_shown_until_the_peer_connects() {
     let mut zero = node(0, 10, 3, None);
     let unauthenticated = node(1, 11, 5, None).hello();
     let refusal = zero.admit(&unauthenticated).expect_err("another list");
-    assert!(zero.refused(NOW, &unauthenticated, refusal.to_string()));
+    let finding = refusal.finding_for(&unauthenticated);
+    assert!(zero.refused(NOW, &unauthenticated, finding.clone()));
     let nobody = Hello { node: NodeId(9), ..unauthenticated };
-    assert!(!zero.refused(NOW, &nobody, "a stranger".into()), "not remembered");
+    assert!(!zero.refused(NOW, &nobody, finding.clone()), "not remembered");
     let expected = "refused node 1: its --peers differ: node 0 has no node 3, and node 1 has 3=host:7430/host:7431; all nodes of a new cluster need the same list";
     assert_eq!(notes(&zero), ["waiting for 2 of 3: nodes 1, 2"]);
-    assert_eq!(zero.refusals(), [(NOW, expected.to_owned())]);
+    assert_eq!(finding.text, expected);
+    assert_eq!(zero.refusals(), [(NOW, finding)]);
     zero.connected(NOW, &node(1, 11, 3, None).hello());
     assert_eq!((notes(&zero), zero.refusals()), (vec!["waiting for 1 of 3: node 2".to_owned()], Vec::new()));
 }
@@ -433,7 +434,7 @@ fn a_restored_node_does_not_wait_to_replace_a_disk_c42() {
         let mut hello = Hello { node: NodeId(id), incarnation: Incarnation(99), ..restored(2, 77, 500).hello() };
         hello.initial_members[2].id = NodeId(id);
         assert_eq!(member.admit(&hello), Err(Refusal::Restored(NodeId(id))));
-        member.refused(NOW, &hello, String::new());
+        member.refused(NOW, &hello, Finding::new(Kind::Refused, ""));
         assert_eq!(member.waiting(), []);
     }
     assert_eq!(member.refusals().len(), 1, "status shows the refusal");
@@ -660,7 +661,10 @@ fn a_mismatch_of_cluster_ids_is_logged_only_if_most_members_are_in_one_other_clu
         for (id, cluster) in (1..).zip(clusters) {
             let refusal =
                 enrolled(id, *cluster, Enrolment::default()).admit(&zero.hello()).expect_err("another cluster");
-            zero.turned_away(Some(NodeId(id)), ReceivedRefusal::decode(refusal.to_string()));
+            zero.turned_away(
+                Some(NodeId(id)),
+                ReceivedRefusal::decode(NodeId(0), Some(NodeId(id)), &refusal.to_string()),
+            );
         }
         let Some(line) = zero.replaced_cluster() else { return false };
         assert!(line.contains("--initial-cluster-state=existing, and only then move"), "{line}");
@@ -721,7 +725,7 @@ fn founders_with_and_without_the_history_of_etcd_say_so_c215() {
 #[test]
 fn a_founder_says_that_its_directory_outranks_another_list_c134() {
     let mut founder = empty(2, false, None);
-    let wait = |founder: &Formation| founder.wait().expect("it has no cluster");
+    let wait = |founder: &Formation| founder.wait().expect("it has no cluster").text;
     assert!(!wait(&founder).contains("outranks"), "{}", wait(&founder));
     founder.enrolled.as_mut().expect("it is enrolled").flags.others.clear();
     assert!(wait(&founder).contains("outranks --initial-cluster. To form a new, empty"), "{}", wait(&founder));
@@ -734,7 +738,7 @@ fn an_empty_node_awaits_its_deployer_only_if_no_cluster_expects_it_c177() {
     let member = enrolled(0, 7, Enrolment { token: Some(Token(1)), ..Enrolment::default() });
     let ask = |mut node: Formation| {
         let refusal = member.admit(&node.hello()).expect_err("it has no data");
-        node.turned_away(None, ReceivedRefusal::decode(refusal.to_string()));
+        node.turned_away(None, ReceivedRefusal::decode(refusal.node(), None, &refusal.to_string()));
         node
     };
     let call = |mut node: Formation| {
@@ -777,7 +781,7 @@ fn a_new_token_alone_is_advised_only_if_it_frees_the_node_from_its_caller_c138()
         let mut hello = member.hello();
         member.address(&mut hello, node.id, None);
         node.called(NOW, &hello, &mut crate::replica::Effects::default());
-        let wait = node.wait().expect("it has no cluster");
+        let wait = node.wait().expect("it has no cluster").text;
         assert_eq!(wait.contains("must be stopped first"), token.is_none(), "{wait}");
     }
 }
@@ -793,7 +797,7 @@ fn a_member_names_the_way_out_once_most_voters_are_empty_c136() {
     assert_eq!(member.note_outdated(&without_id(1)), None);
     assert_eq!(member.note_outdated(&without_id(3)), None, "it is no member");
     assert!(member.note_outdated(&without_id(2)).is_some_and(|text| text.contains("--force-new-cluster")));
-    assert!(member.refused(NOW, &without_id(2), String::new()), "status shows the refusal");
+    assert!(member.refused(NOW, &without_id(2), Finding::new(Kind::Refused, "")), "status shows the refusal");
 }
 
 fn notes(formation: &Formation) -> Vec<String> {

@@ -2,6 +2,7 @@
 
 use base::time::Time;
 use bytes::Bytes;
+use health::Finding;
 use kv::{NamedLeaseQuery, Restored};
 use protocol::format::{Hello, Member};
 use protocol::forward::Write;
@@ -187,8 +188,8 @@ pub enum Input {
     /// Status shows the refusal until the peer connects.
     Refused {
         hello: Hello,
-        /// The reason, as text for the operator.
-        text: String,
+        /// The refusal as this node shows it. The box keeps all inputs small.
+        finding: Box<Finding>,
     },
     /// A peer refused this node's HELLO, or this node's reply to the peer's HELLO. Status shows the refusal until the
     /// peer connects.
@@ -197,7 +198,7 @@ pub enum Input {
         by: Option<NodeId>,
         /// The machine-readable reason.
         reason: Reason,
-        /// The reason, as text for the operator.
+        /// The text that the peer has sent.
         text: String,
     },
     /// This node has reached a connected peer at the address that the peer advertises (C-37).

@@ -12,7 +12,7 @@ pub(crate) struct Condition {
     pub(crate) own: DiskReport,
     /// The duration of the latest sync, if it has ended a run of slow ones.
     pub(crate) slow_sync: Option<Span>,
-    /// This node is stalled or waits for memory, and is sidelined. One that is only short of space still serves reads
+    /// This node is stalled or waits for memory, and is not eligible. One that is only short of space still serves reads
     /// and forwards writes, until it is paused.
     pub(crate) is_unready: bool,
     /// Some voters are hung or paused for space, and the other connected ones are no majority. A follower also

@@ -104,8 +104,8 @@ pub(crate) struct Names {
     pub(crate) waiting: Vec<Waiting>,
     /// The connected nodes with their disk ids, including this node.
     pub(crate) connected: Vec<(NodeId, Incarnation)>,
-    /// The time and text of each refusal of a peer.
-    pub(crate) refusals: Vec<(Time, String)>,
+    /// Each refusal of a peer, with its time.
+    pub(crate) refusals: Vec<(Time, Finding)>,
     /// Nodes whose new data directory will replace a lost one, each with the time of replacement.
     pub(crate) replacements: Vec<(Waiting, Time)>,
     pub(crate) findings: Vec<Finding>,
@@ -404,7 +404,7 @@ impl Published {
         let awaits_space = self.awaits_space().then_some(Lag::Space);
         readiness::judge(Facts {
             outside: outside.map(|kind| Finding::new(kind, self.why_not_formed())),
-            is_sidelined: names.condition.is_unready && names.condition.own.is_stalled,
+            is_stalled_and_ineligible: names.condition.is_unready && names.condition.own.is_stalled,
             has_leader: self.leader().is_some(),
             // A lack of space comes first, because it causes the other kinds of lag.
             lag: awaits_space.or(self.lag()).or(names.condition.is_unready.then_some(Lag::Memory)),
@@ -628,12 +628,10 @@ impl Published {
     pub fn findings(&self, now: Time) -> Vec<Finding> {
         let names = self.names();
         let mut findings = names.findings.clone();
-        let mut find = |kind, text: &str| findings.push(Finding::new(kind, text));
         // Omit the refusals of nodes that have stopped trying to connect.
         let refused = names.refusals.iter().filter(|(at, _)| now.since(*at) < Span::millis(limits::WAITING_KEPT_MS));
-        for (_, text) in refused {
-            find(Kind::Refused, text);
-        }
+        findings.extend(refused.map(|(_, finding)| finding.clone()));
+        let mut find = |kind, text: &str| findings.push(Finding::new(kind, text));
         let replacements = names.replacements.iter().filter(|(waiting, _)| waiting.is_current(now));
         for (waiting, due) in replacements {
             find(Kind::Replacement, &countdown(waiting.member.id, due.since(now)));

@@ -11,7 +11,7 @@
 //! | waits for other founders or for MemberAdd, and no leader has called | `READY=1`, or its deployer would never go on |
 //! | was called by a leader, or is catching up | more time |
 //! | has no place, but a cluster lists it, no member answers it, or a call at its peer port has just failed | none |
-//! | listens as a sole founder, has no leader, is sidelined, or serves no clients | none |
+//! | listens as a sole founder, has no leader, is ineligible, or serves no clients | none |
 
 use base::time::Span;
 use health::{Finding, Kind};
@@ -29,7 +29,7 @@ pub struct Facts {
     /// Why the node has no cluster whose clients it may serve.
     pub outside: Option<Finding>,
     /// The node has a stall that counts against it (C-175).
-    pub is_sidelined: bool,
+    pub is_stalled_and_ineligible: bool,
     pub has_leader: bool,
     pub lag: Option<Lag>,
     /// The node is meant to become a voter, and that is not committed yet (C-32).
@@ -95,7 +95,7 @@ pub fn judge(facts: Facts) -> Result<(), Finding> {
     let catching_up = |why: &str| Finding::new(Kind::CatchingUp, format!("catching up: {why}"));
     Err(match facts {
         Facts { outside: Some(finding), .. } => finding,
-        Facts { is_sidelined: true, .. } => Finding::new(Kind::Stalled, health::STALLED),
+        Facts { is_stalled_and_ineligible: true, .. } => Finding::new(Kind::Stalled, health::STALLED),
         Facts { has_leader: false, .. } => Finding::new(Kind::NoLeader, "no leader is known"),
         Facts { lag: Some(Lag::NeedsSnapshot), .. } => catching_up("this node needs a snapshot from the leader"),
         Facts { lag: Some(Lag::Unknown), .. } => catching_up("the leader's commit index is not known yet"),
@@ -165,7 +165,7 @@ mod tests {
         assert_eq!(judge(ready()), Ok(()));
         for (facts, kind) in [
             (Facts { outside: Some(Finding::new(Kind::Refused, "")), ..ready() }, Kind::Refused),
-            (Facts { is_sidelined: true, ..ready() }, Kind::Stalled),
+            (Facts { is_stalled_and_ineligible: true, ..ready() }, Kind::Stalled),
             (Facts { has_leader: false, ..ready() }, Kind::NoLeader),
             (Facts { lag: Some(Lag::Replays), ..ready() }, Kind::CatchingUp),
             (Facts { awaits_vote: true, ..ready() }, Kind::CatchingUp),

@@ -61,10 +61,10 @@ impl Rig {
     pub(super) fn connect(&mut self, a: usize, b: usize) -> Result<(), String> {
         let (to_b, to_a) = (self.replicas[a].hello(), self.replicas[b].hello());
         if let Err(refusal) = self.replicas[a].admit(&to_a) {
-            let text = refusal.to_string();
-            self.replicas[a].step(self.now, Input::Refused { hello: to_a, text: text.clone() });
+            let finding = Box::new(refusal.finding_for(&to_a));
+            self.replicas[a].step(self.now, Input::Refused { hello: to_a, finding });
             self.settle();
-            return Err(text);
+            return Err(refusal.to_string());
         }
         self.replicas[b].admit(&to_b).map_err(|refusal| refusal.to_string())?;
         self.replicas[a].step(self.now, Input::Connected(to_a));

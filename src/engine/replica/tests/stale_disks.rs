@@ -192,8 +192,8 @@ fn a_leader_that_was_elected_without_a_process_decides_on_a_followers_evidence_c
 
 impl Rig {
     fn connect_refused(&mut self, node: usize, hello: Hello) {
-        let text = self.replicas[node].admit(&hello).expect_err("it is refused").to_string();
-        self.replicas[node].step(self.now, Input::Refused { hello, text });
+        let finding = Box::new(self.replicas[node].admit(&hello).expect_err("it is refused").finding_for(&hello));
+        self.replicas[node].step(self.now, Input::Refused { hello, finding });
         self.settle();
     }
 }

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use base::time::{Span, Time};
 use engine::replica::{EpochState, Holder, PairCondition};
-use health::{Finding, Kind, NO_LEADER_IN_PAIR, Side, named};
+use health::{Finding, Kind, Side, named};
+use protocol::cause::FindingCause;
 use protocol::configuration::Configuration;
 use protocol::{Incarnation, NodeId};
 
@@ -108,7 +109,8 @@ impl PairFacts {
     }
 
     pub(in crate::runtime) fn findings(&self, now: Time) -> Vec<Finding> {
-        let wait = self.wait().map(|why| Finding::new(Kind::NoLeader, format!("{NO_LEADER_IN_PAIR}{why}")));
+        let no_leader = |why| Finding::new(Kind::NoLeader, format!("no leader: {why}")).because(FindingCause::PairWaits);
+        let wait = self.wait().map(no_leader);
         [wait, self.alone(now), self.unusable(), self.no_failover()].into_iter().flatten().collect()
     }
 

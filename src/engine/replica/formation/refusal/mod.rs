@@ -1,6 +1,8 @@
 //! The reasons for refusing a peer connection.
 
 mod received;
+#[cfg(test)]
+mod tests;
 mod texts;
 
 use protocol::member_list::BackupMark;

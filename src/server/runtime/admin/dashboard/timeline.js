@@ -5,8 +5,12 @@ const [STEP_MS, KEPT_MS] = [2000, 900_000];
 const SPANS_MS = [60_000, 300_000, KEPT_MS];
 const EVENTS_SHOWN = 100;
 
+// A node sends an event as a kind and a sentence, like version 0.9.0. Only these three tests read the sentence.
 // Under load, each node takes a snapshot every few seconds.
 const isRoutine = (event) => event.kind === "snapshot" && event.text.includes("took a snapshot");
+const isNewLeader = (event) => event.kind === "election" && event.text.includes("leads in");
+const isOfTerm = (event) => /term \d/.test(event.text);
+
 const newestFirst = (one, other) => other.at_ms - one.at_ms;
 
 // All times are those of the node that serves the page.
@@ -50,7 +54,7 @@ class Timeline {
 
   // Several nodes report the same event, with the same text. An event of a term happens only once.
   #addEvent(event) {
-    const same = this.events.find((known) => known.text === event.text && (/term \d/.test(known.text) || Math.abs(known.at_ms - event.at_ms) < 2 * STEP_MS));
+    const same = this.events.find((known) => known.text === event.text && (isOfTerm(known) || Math.abs(known.at_ms - event.at_ms) < 2 * STEP_MS));
     if (same) same.at_ms = Math.min(same.at_ms, event.at_ms);
     else this.events.push(event);
   }
@@ -96,7 +100,7 @@ function lostWrites(samples) {
 
 function drawPlots(timeline, nodes, spanMs) {
   const steps = timeline.steps(spanMs);
-  const marks = timeline.events.filter((event) => event.kind === "election" && event.text.includes("leads in")).map((event) => event.at_ms);
+  const marks = timeline.events.filter(isNewLeader).map((event) => event.at_ms);
   const gaps = steps.map(({ samples }) => samples.size > 0 && samples.size < nodes.length);
   const draw = (plot, series, more) => plot.draw({ times: steps.map((step) => step.at), marks, gaps, series, ...more });
   const combined = (pick, combine) => steps.map((step) => {
