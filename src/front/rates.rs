@@ -68,7 +68,7 @@ pub(crate) struct Limiter {
 struct Waiter {
     connection: ConnectionId,
     stream: StreamId,
-    ticket: Weak<()>,
+    charges: Weak<()>,
 }
 
 #[derive(Debug, Default)]
@@ -86,7 +86,7 @@ pub(crate) struct Meter {
 pub(crate) enum Pass {
     #[default]
     None,
-    Waits(Box<Ticket>),
+    Waits(Box<WaitingCharges>),
     /// The request has begun, and this number of its bytes is charged.
     Admitted(usize),
 }
@@ -94,7 +94,7 @@ pub(crate) enum Pass {
 /// The charges of a waiting request. They are refunded if the request is given up, because clients that time out and
 /// try again would otherwise push the queue ever further into the future.
 #[derive(Debug)]
-pub(crate) struct Ticket {
+pub(crate) struct WaitingCharges {
     begins: Time,
     version: u64,
     accounts: Accounts,
@@ -191,7 +191,7 @@ impl Accounts {
     }
 }
 
-impl Drop for Ticket {
+impl Drop for WaitingCharges {
     fn drop(&mut self) {
         self.accounts.buckets(1, self.bytes).for_each(|(bucket, amount)| bucket.refund(amount));
     }
@@ -232,7 +232,7 @@ impl Limiter {
 
     /// Forgets the requests that were given up, and the accounts that are idle. Call this about once a second.
     pub(crate) fn settle(&mut self, now: Time) {
-        self.waiting.retain(|_, waiter| waiter.ticket.strong_count() > 0);
+        self.waiting.retain(|_, waiter| waiter.charges.strong_count() > 0);
         let has_debts = |bucket: &Bucket| !bucket.is_full(now);
         self.shared.lock().accounts.retain(|_, account| {
             Arc::strong_count(account) > 1 || account.requests.iter().chain(&account.bytes).any(has_debts)
@@ -277,13 +277,13 @@ impl Gate<'_> {
         self.resolve(service, connection);
         match pass {
             Pass::Admitted(_) => return true,
-            Pass::Waits(ticket) if ticket.version == self.limiter.version && ticket.begins > now => return false,
-            Pass::Waits(ticket) => {
+            Pass::Waits(charges) if charges.version == self.limiter.version && charges.begins > now => return false,
+            Pass::Waits(charges) => {
                 // The wait is the operator's wish, and was reported by itself.
                 connection.received = now;
-                if ticket.version == self.limiter.version {
-                    ticket.accounts = Accounts::default();
-                    *pass = Pass::Admitted(ticket.bytes);
+                if charges.version == self.limiter.version {
+                    charges.accounts = Accounts::default();
+                    *pass = Pass::Admitted(charges.bytes);
                     return true;
                 }
             }
@@ -297,16 +297,21 @@ impl Gate<'_> {
         service.report_delayed(connection, begins - now, bytes);
         self.limiter.shared.delays_until.fetch_max(begins.0, Ordering::Relaxed);
         let Limiter { version, waiting, last_number, delayed, .. } = &mut *self.limiter;
-        let ticket =
-            Ticket { begins, version: *version, accounts: self.meter.accounts.clone(), bytes, alive: Arc::new(()) };
+        let charges = WaitingCharges {
+            begins,
+            version: *version,
+            accounts: self.meter.accounts.clone(),
+            bytes,
+            alive: Arc::new(()),
+        };
         *last_number += 1;
         *delayed += 1;
         waiting.insert(
             (begins, *last_number),
-            Waiter { connection: connection.id, stream, ticket: Arc::downgrade(&ticket.alive) },
+            Waiter { connection: connection.id, stream, charges: Arc::downgrade(&charges.alive) },
         );
         self.meter.was_delayed = true;
-        *pass = Pass::Waits(Box::new(ticket));
+        *pass = Pass::Waits(Box::new(charges));
         false
     }
 

@@ -151,7 +151,10 @@ mod tests {
         let wait = "node 0 waits";
         let said = |other: Node| {
             let mut survivor = node(0, Role::Follower, None);
-            Finding::report(vec![Finding::new(Kind::NoLeader, wait).because(FindingCause::PairWaits)], status(&mut survivor));
+            Finding::report(
+                vec![Finding::new(Kind::NoLeader, wait).because(FindingCause::PairWaits)],
+                status(&mut survivor),
+            );
             summarise(&judge(&[survivor, other]))
         };
         let mut empty = node(1, Role::Follower, None);

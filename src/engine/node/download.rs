@@ -23,17 +23,17 @@ pub enum WantedPart {
     Snapshot,
     /// The first part of the newest snapshot and the log after it, at a node of this cluster.
     SnapshotAndLog(ClusterId),
-    Next(Ticket),
+    Next(DownloadHandle),
 }
 
-/// Names a download when its next part is asked for. Dropping all copies of the ticket gives the download up.
+/// Names a download when its next part is asked for. Dropping all copies of the handle gives the download up.
 #[derive(Clone, Debug, Default)]
-pub struct Ticket(pub(super) Arc<()>);
+pub struct DownloadHandle(pub(super) Arc<()>);
 
 /// The next bytes of a backup.
 #[derive(Debug, Default)]
 pub struct BackupPart {
-    pub ticket: Ticket,
+    pub handle: DownloadHandle,
     /// This is 0 only in the last part.
     pub remaining_bytes: u64,
     /// The first parts of a backup with a log are empty, because the log is measured before it is sent.
@@ -121,7 +121,7 @@ impl Download {
         self.log.is_some()
     }
 
-    /// Reads the next part. The caller fills in the ticket.
+    /// Reads the next part. The caller fills in the handle.
     pub(super) fn read(&mut self, reader: &LogReader, shared: &mut Shared) -> Result<BackupPart, String> {
         if self.log.as_ref().is_some_and(|log| log.header.is_some()) {
             let users = self.measure(reader)?;

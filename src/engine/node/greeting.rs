@@ -21,7 +21,7 @@ impl OwnRefusal {
     }
 
     /// Words the replica's refusal for the sender of `hello`.
-    pub(super) fn of(refusal: &replica::Refusal, hello: &Hello) -> OwnRefusal {
+    pub(super) fn of(refusal: &replica::NotAdmitted, hello: &Hello) -> OwnRefusal {
         OwnRefusal { reason: refusal.reason(), finding: refusal.finding_for(hello) }
     }
 

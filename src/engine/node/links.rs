@@ -491,7 +491,8 @@ impl<K: Copy + Ord> Links<K> {
     pub fn dismiss(&mut self, now: Time, node: NodeId, replica: &mut Replica) -> Option<(K, Answered<K>)> {
         let key = self.of(node)?;
         let hello = self.connections.get(&key)?.hello.as_ref().filter(|hello| is_known_by_url(hello));
-        let Some((hello, Err(removed @ replica::Refusal::Removed(_)))) = hello.map(|it| (it, replica.admit(it))) else {
+        let Some((hello, Err(removed @ replica::NotAdmitted::Removed(_)))) = hello.map(|it| (it, replica.admit(it)))
+        else {
             return Some((key, (None, LinkAction::Drop("it does not belong to this cluster"))));
         };
         let refusal = OwnRefusal::of(&removed, hello).frame();

@@ -14,7 +14,7 @@ use storage::snapshot::{Checked, Rechecks, SnapshotSender, Snapshots, Summary};
 use storage::wal::{LogReader, WalError};
 
 use super::backup_files::Backups;
-use super::download::{BackupPart, Download, Ticket, WantedPart};
+use super::download::{BackupPart, Download, DownloadHandle, WantedPart};
 use super::log_holds::LogHolds;
 use super::pace::Throttle;
 use super::snapshot_worker::Shared;
@@ -42,7 +42,7 @@ pub struct SnapshotServer {
 
 /// The backup of an etcd client. Its socket stays with an io thread, which asks for one part at a time.
 struct OpenDownload {
-    ticket: Ticket,
+    handle: DownloadHandle,
     connection: Connection,
     download: Download,
 }
@@ -235,15 +235,15 @@ impl SnapshotServer {
             WantedPart::SnapshotAndLog(cluster) => {
                 self.open_download(now, Download::with_log(cluster, log, shared)?)?
             }
-            WantedPart::Next(Ticket(ticket)) => {
-                let position = self.downloads.iter().position(|open| Arc::ptr_eq(&open.ticket.0, &ticket));
+            WantedPart::Next(DownloadHandle(handle)) => {
+                let position = self.downloads.iter().position(|open| Arc::ptr_eq(&open.handle.0, &handle));
                 self.downloads.swap_remove(
                     position
                         .ok_or("the download was idle for too long, or the disk space of its snapshot was needed")?,
                 )
             }
         };
-        let part = open.download.read(log, shared).map(|part| BackupPart { ticket: open.ticket.clone(), ..part });
+        let part = open.download.read(log, shared).map(|part| BackupPart { handle: open.handle.clone(), ..part });
         let bytes = part.as_ref().map_or(0, |part| part.bytes.len() as u64);
         shared.recorder.add(Counter::SnapshotBytesSent, bytes);
         self.backup_throttle.spend(now, bytes, &mut shared.pace);
@@ -262,7 +262,7 @@ impl SnapshotServer {
     fn open_download(&mut self, now: Time, download: Download) -> Result<OpenDownload, String> {
         let connection = self.open_as(now, Role::Backup, None, &mut Vec::new());
         connection.role.ok_or(BUSY)?;
-        Ok(OpenDownload { ticket: Ticket::default(), connection, download })
+        Ok(OpenDownload { handle: DownloadHandle::default(), connection, download })
     }
 
     /// Continues verifying a file that a peer has fetched repeatedly, and closes idle downloads and backup files. Returns when to call this again.
@@ -299,7 +299,7 @@ impl SnapshotServer {
     }
 
     fn close_idle_downloads(&mut self, now: Time) {
-        let is_idle = |open: &OpenDownload| open.connection.deadline <= now || Arc::strong_count(&open.ticket.0) == 1;
+        let is_idle = |open: &OpenDownload| open.connection.deadline <= now || Arc::strong_count(&open.handle.0) == 1;
         while let Some(position) =
             self.downloads.iter().position(|open| is_idle(open) || self.is_given_up(open.download.file()))
         {

@@ -25,7 +25,7 @@ use super::relay::{Relay, Relayed};
 use super::watches::Watches;
 use super::witness::WitnessClient;
 use super::{
-    Completion, Control, Effects, KnownUsers, Mark, NotChanged, NotLed, Published, Refusal, Request, Requester,
+    Completion, Control, Effects, KnownUsers, Mark, NotAdmitted, NotChanged, NotLed, Published, Request, Requester,
     Settings,
 };
 use crate::limits;
@@ -150,7 +150,7 @@ impl Local {
     }
 
     /// Notes a new connection. It is refused if the peer was admitted before this node received its cluster identity.
-    pub fn connected(&mut self, now: Time, hello: &Hello) -> Result<(), Refusal> {
+    pub fn connected(&mut self, now: Time, hello: &Hello) -> Result<(), NotAdmitted> {
         self.relay.connected(hello.node);
         self.formation.admit(hello).inspect_err(|_| self.effects.disconnect.push(hello.node))?;
         self.formation.connected(now, hello);

@@ -59,7 +59,7 @@ use self::member::Member;
 
 pub use appender::as_of;
 pub use apply::replay;
-pub use formation::Refusal;
+pub use formation::NotAdmitted;
 pub use formation::stale_disks::REMOVED_FOR_DEPLOYERS;
 pub(crate) use formation::{is_known_by_url, lacks_start};
 pub use history::Retention;
@@ -324,7 +324,7 @@ impl Replica {
     }
 
     /// Whether a peer with this HELLO may connect (C-17). Also used for a peer's reply to this node's HELLO.
-    pub fn admit(&self, hello: &Hello) -> Result<(), Refusal> {
+    pub fn admit(&self, hello: &Hello) -> Result<(), NotAdmitted> {
         stale_disks::admit(hello, &self.local.formation, self.raft())
     }
 

@@ -76,7 +76,7 @@ impl<K: Copy + Ord> Links<K> {
     /// Refuses a known copy, even while the original is down.
     pub(super) fn refuse_copy(&self, hello: &Hello) -> Result<(), OwnRefusal> {
         match self.state_of(hello) {
-            Some(State::Copy) => Err(OwnRefusal::of(&replica::Refusal::Copy(hello.node), hello)),
+            Some(State::Copy) => Err(OwnRefusal::of(&replica::NotAdmitted::Copy(hello.node), hello)),
             _ => Ok(()),
         }
     }

@@ -22,10 +22,10 @@ use protocol::{ClusterId, PEER_LEVEL_MIN};
 
 use super::hello::{Caller, is_known_by_url};
 use super::{Formation, NEW};
-use crate::replica::Refusal;
+use crate::replica::NotAdmitted;
 
 impl Formation {
-    pub(in crate::replica) fn admit(&self, hello: &Hello) -> Result<(), Refusal> {
+    pub(in crate::replica) fn admit(&self, hello: &Hello) -> Result<(), NotAdmitted> {
         let Hello { node, incarnation, cluster: theirs, feature_level, .. } = *hello;
         let own = self.id;
         let ours = self.cluster();
@@ -36,58 +36,62 @@ impl Formation {
         let is_removed = self.committed.has_removed(node, incarnation);
         let own_address = || self.own().map(|own| own.peer_address.clone()).unwrap_or_default();
         Err(match (ours != ClusterId(0), theirs != ClusterId(0)) {
-            _ if feature_level < PEER_LEVEL_MIN => Refusal::OldVersion(node),
+            _ if feature_level < PEER_LEVEL_MIN => NotAdmitted::OldVersion(node),
             _ if feature_level < self.configuration.level => {
-                Refusal::LacksLevel { node, level: self.configuration.level }
+                NotAdmitted::LacksLevel { node, level: self.configuration.level }
             }
-            _ if !self.has_id() => Refusal::NoId { node, address: own_address() },
-            (true, true) if theirs != ours => Refusal::OtherCluster { node, theirs, own, ours },
+            _ if !self.has_id() => NotAdmitted::NoId { node, address: own_address() },
+            (true, true) if theirs != ours => NotAdmitted::OtherCluster { node, theirs, own, ours },
             (true, false) if is_by_url && !is_member && !is_removed && !self.has_place(node, &peer.address) => {
                 let is_listed = self.places().iter().any(|place| place.peer_address == peer.address);
-                Refusal::NoPlace { node, address: peer.address, is_listed }
+                NotAdmitted::NoPlace { node, address: peer.address, is_listed }
             }
-            (false, true) if self.is_drawn_away_by(&peer, theirs) => Refusal::NotNamed { node, address: own_address() },
+            (false, true) if self.is_drawn_away_by(&peer, theirs) => {
+                NotAdmitted::NotNamed { node, address: own_address() }
+            }
             // A sole founder dials nobody, so this is a node that joins.
-            (false, false) if is_by_url && peer.others.is_empty() => Refusal::NotFormed { node, address: peer.address },
+            (false, false) if is_by_url && peer.others.is_empty() => {
+                NotAdmitted::NotFormed { node, address: peer.address }
+            }
             (false, false) if is_by_url && self.has_other_founder_urls(hello) => {
                 let addresses = |founder: Caller| founder.addresses().cloned().collect();
                 let ours = addresses(Caller::of(&self.hello()).unwrap_or_default());
-                Refusal::OtherFounders { node, theirs: addresses(peer), ours }
+                NotAdmitted::OtherFounders { node, theirs: addresses(peer), ours }
             }
 
-            _ if node == own => Refusal::OwnNumber(node),
+            _ if node == own => NotAdmitted::OwnNumber(node),
             // The remedies for a stale directory do not work for one that is no longer a member's.
-            _ if !is_removed && self.start_records.missing_start(hello).is_some() => Refusal::MissingStart(node),
+            _ if !is_removed && self.start_records.missing_start(hello).is_some() => NotAdmitted::MissingStart(node),
 
             (true, has_data) if is_removed => {
                 match member.filter(|_| has_data) {
                     // A retired machine whose node id now belongs to another machine must keep its data and stay out.
                     Some(by) if !is_member && by.peer_address == peer.address => {
-                        Refusal::Replaced { node, by: by.incarnation }
+                        NotAdmitted::Replaced { node, by: by.incarnation }
                     }
-                    _ => Refusal::Removed(node),
+                    _ => NotAdmitted::Removed(node),
                 }
             }
             // The peer need not be in this node's configuration, because that may be out of date (C-30).
             (true, true) => return Ok(()),
             (true, false) if is_member => return Ok(()),
             (true, false) => match member.map(|member| member.incarnation) {
-                Some(expected) if hello.life.former == expected => Refusal::Recovering(node),
-                _ if peer.is_restored => Refusal::Restored(node),
-                Some(expected) => Refusal::OtherIncarnation { node, theirs: incarnation, expected },
-                None if self.configuration.reservation(node).is_some() => Refusal::Reserved(node),
-                None => Refusal::Waits(node),
+                Some(expected) if hello.life.former == expected => NotAdmitted::Recovering(node),
+                _ if peer.is_restored => NotAdmitted::Restored(node),
+                Some(expected) => NotAdmitted::OtherIncarnation { node, theirs: incarnation, expected },
+                None if self.configuration.reservation(node).is_some() => NotAdmitted::Reserved(node),
+                None => NotAdmitted::Waits(node),
             },
 
-            (false, true) if self.is_restored_for_other_than(theirs) => Refusal::NotRestored { node, theirs, own },
+            (false, true) if self.is_restored_for_other_than(theirs) => NotAdmitted::NotRestored { node, theirs, own },
             (false, true) if self.is_damaged() && theirs != self.cluster_if_formed => {
-                Refusal::OtherCluster { node, theirs, own, ours: self.cluster_if_formed }
+                NotAdmitted::OtherCluster { node, theirs, own, ours: self.cluster_if_formed }
             }
             (false, true) => return self.check_answers(hello, &peer),
 
-            (false, false) if self.joins => Refusal::NoCluster { node, own },
-            (false, false) if self.members.iter().all(|member| member.id != node) => Refusal::NotAMember(node),
-            (false, false) if hello.life.former != NEW => Refusal::HasCluster { node, own },
+            (false, false) if self.joins => NotAdmitted::NoCluster { node, own },
+            (false, false) if self.members.iter().all(|member| member.id != node) => NotAdmitted::NotAMember(node),
+            (false, false) if hello.life.former != NEW => NotAdmitted::HasCluster { node, own },
             (false, false) => return self.compare_founders(hello),
         })
     }
@@ -108,7 +112,7 @@ impl Formation {
     }
 
     /// Checks that a founder has the same member list as this one and, if restored, the same backup.
-    fn compare_founders(&self, hello: &Hello) -> Result<(), Refusal> {
+    fn compare_founders(&self, hello: &Hello) -> Result<(), NotAdmitted> {
         let mut members = hello.initial_members.clone();
         members.sort();
         if members == self.initial_members {
@@ -118,11 +122,11 @@ impl Formation {
         let theirs = BackupMark::of(&members);
         let ours = BackupMark::of(&self.initial_members);
         if theirs != ours {
-            return Err(Refusal::OtherBackup { node, theirs, own: self.id, ours });
+            return Err(NotAdmitted::OtherBackup { node, theirs, own: self.id, ours });
         }
         let difference = peers_difference((self.id, &peers(&self.initial_members)), (node, &peers(&members)));
         let difference = difference.unwrap_or_else(|| "one list has a node twice".to_owned());
-        Err(Refusal::OtherMembers { node, difference })
+        Err(NotAdmitted::OtherMembers { node, difference })
     }
 }
 

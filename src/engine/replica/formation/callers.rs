@@ -14,7 +14,7 @@ use super::claims::{self, Decision, Own, Stage, Why};
 use super::hello::Caller;
 use super::{Formation, names};
 use crate::limits;
-use crate::replica::{Effects, Intent, Mark, Refusal, Stop};
+use crate::replica::{Effects, Intent, Mark, NotAdmitted, Stop};
 
 /// How long a call counts. A refused node calls about once a second.
 const CALL_KEPT: Span = Span::millis(limits::WAITING_KEPT_MS);
@@ -58,7 +58,7 @@ impl Formation {
 
     /// Checks that the answers allow the cluster of `hello`. If no cluster answers, the settings may be outdated, and a
     /// member that has lost its disk depends on its cluster's calls.
-    pub(super) fn check_answers(&self, hello: &Hello, caller: &Caller) -> Result<(), Refusal> {
+    pub(super) fn check_answers(&self, hello: &Hello, caller: &Caller) -> Result<(), NotAdmitted> {
         let Hello { node, cluster: theirs, .. } = *hello;
         let own = self.id;
         let answers = || self.callers.answers.iter().map(|(address, (_, cluster))| (address, *cluster));
@@ -67,11 +67,11 @@ impl Formation {
         }
         match answers().find(|(_, cluster)| *cluster != ClusterId(0)) {
             Some((address, other)) => {
-                Err(Refusal::NotInSettings { node, theirs, own, other, address: address.clone() })
+                Err(NotAdmitted::NotInSettings { node, theirs, own, other, address: address.clone() })
             }
             // A member that lists this disk would send its cluster identity at once.
             _ if self.callers.first_answers_due.is_some() && caller.lists_disk(own, self.incarnation) => {
-                Err(Refusal::NoAnswerYet { node, own })
+                Err(NotAdmitted::NoAnswerYet { node, own })
             }
             _ => Ok(()),
         }

@@ -48,8 +48,8 @@ use enrolled::Enrolled;
 use hello::Caller;
 
 pub(crate) use hello::is_known_by_url;
+pub use refusal::NotAdmitted;
 pub(super) use refusal::ReceivedRefusal;
-pub use refusal::Refusal;
 pub(crate) use start_records::lacks_start;
 pub(super) use vote_replies::VoteReplies;
 
@@ -538,7 +538,7 @@ impl Formation {
     }
 
     /// The connected peers that are not admissible under the newly chosen cluster identity, and must be disconnected.
-    pub(super) fn non_members(&self) -> Vec<(Hello, Refusal)> {
+    pub(super) fn non_members(&self) -> Vec<(Hello, NotAdmitted)> {
         self.links.values().filter_map(|link| Some((link.hello.clone(), self.admit(&link.hello).err()?))).collect()
     }
 

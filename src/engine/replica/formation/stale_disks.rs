@@ -15,22 +15,22 @@ use protocol::starts::StartReport;
 use raft::Raft;
 
 use super::{Formation, ReceivedRefusal, is_known_by_url};
-use crate::replica::{Effects, Mark, Published, Refusal, Seen, Settings, Stop};
+use crate::replica::{Effects, Mark, NotAdmitted, Published, Seen, Settings, Stop};
 
 /// etcd's message for a removed member. Deployers look for it in the server log.
 pub const REMOVED_FOR_DEPLOYERS: &str = "the member has been permanently removed from the cluster";
 
 /// Whether a peer with this HELLO may connect (C-17). Also used for a peer's reply to this node's HELLO.
-pub fn admit(hello: &Hello, formation: &Formation, raft: Option<&Raft>) -> Result<(), Refusal> {
+pub fn admit(hello: &Hello, formation: &Formation, raft: Option<&Raft>) -> Result<(), NotAdmitted> {
     // A leader that has committed nothing may be alone with its history, beside a majority that serves (C-284).
     let has_committed = |raft: &Raft| raft.leads_from().is_some_and(|first| first <= raft.commit_index());
     let leads = raft.is_some_and(has_committed);
     let renewal = || renewal(hello, raft?, formation);
     match formation.admit(hello) {
-        Err(Refusal::MissingStart(node)) if leads => Err(renewal().unwrap_or(Refusal::Outrun(node))),
+        Err(NotAdmitted::MissingStart(node)) if leads => Err(renewal().unwrap_or(NotAdmitted::Outrun(node))),
         Ok(()) if raft.is_some_and(|raft| has_forgotten(hello, raft, formation)) => {
             let is_copy = formation.connected_disks().any(|disk| disk == (hello.node, hello.incarnation));
-            let for_good = if is_copy { Refusal::Outrun(hello.node) } else { Refusal::ShortLog(hello.node) };
+            let for_good = if is_copy { NotAdmitted::Outrun(hello.node) } else { NotAdmitted::ShortLog(hello.node) };
             Err(renewal().unwrap_or(for_good))
         }
         admitted => admitted,
@@ -39,7 +39,7 @@ pub fn admit(hello: &Hello, formation: &Formation, raft: Option<&Raft>) -> Resul
 
 /// Leader only: the refusal by which a stale node under etcd's flags gets a new copy of the data, or waits until
 /// the other process with its disk id is gone (C-136). Returns `None` if the node must exit like any other.
-fn renewal(hello: &Hello, raft: &Raft, formation: &Formation) -> Option<Refusal> {
+fn renewal(hello: &Hello, raft: &Raft, formation: &Formation) -> Option<NotAdmitted> {
     if !is_known_by_url(hello) {
         return None;
     }
@@ -48,7 +48,7 @@ fn renewal(hello: &Hello, raft: &Raft, formation: &Formation) -> Option<Refusal>
         return None;
     }
     let is_connected = formation.is_disk_connected(member);
-    Some(if is_connected { Refusal::MissingStart(hello.node) } else { Refusal::Outdated(hello.node) })
+    Some(if is_connected { NotAdmitted::MissingStart(hello.node) } else { NotAdmitted::Outdated(hello.node) })
 }
 
 /// Leader only: whether the peer has lost entries that it acknowledged in this term. A low index in its HELLO counts as

@@ -104,14 +104,14 @@ fn an_old_copy_of_a_removed_member_is_refused_as_removed_c133() {
     let two = node(2, 12, 3, Some(&identity));
     let run = |number| Hello { life: Life { starts: 2, numbers: vec![1, number], ..Life::default() }, ..two.hello() };
     zero.start_records.accept(&run(2), &zero.configuration);
-    assert_eq!(zero.admit(&run(7)), Err(Refusal::MissingStart(NodeId(2))));
+    assert_eq!(zero.admit(&run(7)), Err(NotAdmitted::MissingStart(NodeId(2))));
 
     let mut without_two = Configuration::of(&identity);
     without_two.voters.pop();
     without_two.removed.push(RemovedDisk { node: NodeId(2), incarnation: Incarnation(12), is_final: true });
     let without_two = Arc::new(without_two);
     zero.set_configuration(&without_two, &without_two);
-    assert_eq!(zero.admit(&run(7)), Err(Refusal::Removed(NodeId(2))));
+    assert_eq!(zero.admit(&run(7)), Err(NotAdmitted::Removed(NodeId(2))));
 }
 
 #[test]
@@ -120,8 +120,10 @@ fn refusals_under_etcds_flags_name_none_of_raftkvs_settings() {
     hello.initial_members.iter_mut().for_each(|member| member.client_address.clear());
     let node = hello.node;
     let own = NodeId(0);
-    let other_cluster = Refusal::OtherCluster { node, theirs: ClusterId(1), own, ours: ClusterId(2) };
-    for refusal in [Refusal::OwnNumber(node), Refusal::Removed(node), Refusal::NoCluster { node, own }, other_cluster] {
+    let other_cluster = NotAdmitted::OtherCluster { node, theirs: ClusterId(1), own, ours: ClusterId(2) };
+    for refusal in
+        [NotAdmitted::OwnNumber(node), NotAdmitted::Removed(node), NotAdmitted::NoCluster { node, own }, other_cluster]
+    {
         let text = refusal.finding_for(&hello).text;
         assert!(["`peers`", "`data`", "--join"].iter().all(|setting| !text.contains(setting)), "{text}");
     }
@@ -170,7 +172,7 @@ fn an_initialised_peer_blocks_formation_c17() {
     let refusal = one.admit(&zero.hello()).expect_err("another life of node 0");
     assert_eq!(
         refusal,
-        Refusal::OtherIncarnation { node: NodeId(0), theirs: Incarnation(20), expected: Incarnation(10) }
+        NotAdmitted::OtherIncarnation { node: NodeId(0), theirs: Incarnation(20), expected: Incarnation(10) }
     );
     connect(&mut zero, &mut two);
     zero.connected(NOW, &one.hello());
@@ -273,13 +275,13 @@ fn peers_are_admitted_or_refused_by_their_hello() {
         ("new meets a member", &uninitialised, hello(0, 10, 3, Some(&identity)), Ok(())),
         ("member meets member", &initialised, hello(0, 10, 3, Some(&identity)), Ok(())),
         ("member meets a named new one", &initialised, hello(2, 12, 3, None), Ok(())),
-        ("its own number", &initialised, hello(1, 11, 3, None), Err(Refusal::OwnNumber(at(1)))),
-        ("an unknown number", &initialised, hello(3, 13, 4, None), Err(Refusal::Waits(at(3)))),
+        ("its own number", &initialised, hello(1, 11, 3, None), Err(NotAdmitted::OwnNumber(at(1)))),
+        ("an unknown number", &initialised, hello(3, 13, 4, None), Err(NotAdmitted::Waits(at(3)))),
         (
             "another list",
             &uninitialised,
             hello(0, 10, 5, None),
-            Err(Refusal::OtherMembers {
+            Err(NotAdmitted::OtherMembers {
                 node: at(0),
                 difference: "node 1 has no node 3, and node 0 has 3=host:7430/host:7431".to_owned(),
             }),
@@ -288,19 +290,19 @@ fn peers_are_admitted_or_refused_by_their_hello() {
             "another cluster",
             &initialised,
             hello(0, 10, 3, Some(&elsewhere)),
-            Err(Refusal::OtherCluster { node: at(0), theirs: ClusterId(7), own: at(1), ours: identity.cluster }),
+            Err(NotAdmitted::OtherCluster { node: at(0), theirs: ClusterId(7), own: at(1), ours: identity.cluster }),
         ),
         (
             "its own number in another cluster",
             &initialised,
             hello(1, 11, 3, Some(&elsewhere)),
-            Err(Refusal::OtherCluster { node: at(1), theirs: ClusterId(7), own: at(1), ours: identity.cluster }),
+            Err(NotAdmitted::OtherCluster { node: at(1), theirs: ClusterId(7), own: at(1), ours: identity.cluster }),
         ),
         (
             "another disk",
             &initialised,
             hello(2, 99, 3, None),
-            Err(Refusal::OtherIncarnation { node: at(2), theirs: Incarnation(99), expected: Incarnation(12) }),
+            Err(NotAdmitted::OtherIncarnation { node: at(2), theirs: Incarnation(99), expected: Incarnation(12) }),
         ),
     ];
     for (name, node, hello, expected) in table {
@@ -433,7 +435,7 @@ fn a_restored_node_does_not_wait_to_replace_a_disk_c42() {
     for id in [2, 3] {
         let mut hello = Hello { node: NodeId(id), incarnation: Incarnation(99), ..restored(2, 77, 500).hello() };
         hello.initial_members[2].id = NodeId(id);
-        assert_eq!(member.admit(&hello), Err(Refusal::Restored(NodeId(id))));
+        assert_eq!(member.admit(&hello), Err(NotAdmitted::Restored(NodeId(id))));
         member.refused(NOW, &hello, Finding::new(Kind::Refused, ""));
         assert_eq!(member.waiting(), []);
     }
@@ -466,13 +468,13 @@ fn nodes_that_have_lost_their_data_form_no_cluster_c34() {
     };
     let [mut zero, one, two] = [0, 1, 2].map(damaged);
     for other in [&one, &two] {
-        let refusal = Refusal::NoCluster { node: other.id, own: zero.id };
+        let refusal = NotAdmitted::NoCluster { node: other.id, own: zero.id };
         assert_eq!(zero.admit(&other.hello()), Err(refusal), "C-34: each waits for a cluster");
     }
     assert_eq!(zero.create(None), None);
     // Nor does a new node form one with them.
     let mut new = node(0, 30, 3, None);
-    assert_eq!(new.admit(&one.hello()), Err(Refusal::HasCluster { node: one.id, own: new.id }));
+    assert_eq!(new.admit(&one.hello()), Err(NotAdmitted::HasCluster { node: one.id, own: new.id }));
     assert_eq!(new.create(None), None);
     let admits = |cluster| zero.admit(&Hello { cluster: ClusterId(cluster), ..node(1, 11, 3, None).hello() }).is_ok();
     assert_eq!([7, 8].map(admits), [true, false], "another cluster must not displace its leader");

@@ -149,11 +149,15 @@ fn a_refutation_does_not_stop_a_founder_that_has_forgotten_its_commit_index_c38(
 fn only_a_leader_stops_a_process_that_lacks_an_accepted_start_c38() {
     let rig = cluster();
     let copy = process(&rig, 2, &[1, 7]);
-    assert_eq!(rig.replicas[0].admit(&copy), Err(Refusal::Outrun(NodeId(2))), "C-38: the leader must refuse the copy");
+    assert_eq!(
+        rig.replicas[0].admit(&copy),
+        Err(NotAdmitted::Outrun(NodeId(2))),
+        "C-38: the leader must refuse the copy"
+    );
     let held = rig.replicas[1].admit(&copy).expect_err("the follower has recorded start 2");
     assert_eq!(
         (held.reason(), held),
-        (Reason::None, Refusal::MissingStart(NodeId(2))),
+        (Reason::None, NotAdmitted::MissingStart(NodeId(2))),
         "C-38: a follower must not stop the copy"
     );
     let begun_anew = process(&rig, 2, &[7]);
@@ -226,7 +230,7 @@ fn a_follower_is_rolled_back_only_if_it_rejects_a_later_probe_c78() {
         };
     }
     rig.cut_off(2);
-    assert_eq!(rig.replicas[0].admit(&low), Err(Refusal::ShortLog(NodeId(2))));
+    assert_eq!(rig.replicas[0].admit(&low), Err(NotAdmitted::ShortLog(NodeId(2))));
     assert_eq!(rig.replicas[0].admit(&process(&rig, 2, &[1, 2, 3])), Ok(()), "the original has everything");
 }
 

@@ -149,7 +149,7 @@ fn read_part(
         Operation::BackupPart(part) => (*part).map_err(|why| failed(&why))?,
         other => return Err(other.failure()),
     };
-    *wanted = WantedPart::Next(part.ticket.clone());
+    *wanted = WantedPart::Next(part.handle.clone());
     Ok(part)
 }
 

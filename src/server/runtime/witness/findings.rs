@@ -109,7 +109,8 @@ impl PairFacts {
     }
 
     pub(in crate::runtime) fn findings(&self, now: Time) -> Vec<Finding> {
-        let no_leader = |why| Finding::new(Kind::NoLeader, format!("no leader: {why}")).because(FindingCause::PairWaits);
+        let no_leader =
+            |why| Finding::new(Kind::NoLeader, format!("no leader: {why}")).because(FindingCause::PairWaits);
         let wait = self.wait().map(no_leader);
         [wait, self.alone(now), self.unusable(), self.no_failover()].into_iter().flatten().collect()
     }

@@ -15,7 +15,7 @@ pub(in crate::replica) use received::ReceivedRefusal;
 ///
 /// In all variants, `node` and `theirs` describe the refused peer, and `own` and `ours` describe this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Refusal {
+pub enum NotAdmitted {
     /// The peer has the same node id as this node.
     OwnNumber(NodeId),
     /// This node has no cluster yet, and the peer's id is not in its initial member list.
@@ -101,19 +101,19 @@ pub enum Refusal {
     },
 }
 
-impl Refusal {
+impl NotAdmitted {
     /// The machine-readable reason.
     pub fn reason(&self) -> Reason {
         match self {
-            Refusal::OtherCluster { .. }
-            | Refusal::NotRestored { .. }
-            | Refusal::NotNamed { .. }
-            | Refusal::NotInSettings { .. } => Reason::WrongCluster,
-            Refusal::Removed(_) => Reason::Removed,
-            Refusal::Replaced { .. } | Refusal::Outdated(_) => Reason::Replaced,
-            Refusal::Outrun(_) | Refusal::Copy(_) => Reason::Outrun,
-            Refusal::ShortLog(_) => Reason::ShortLog,
-            Refusal::OldVersion(_) | Refusal::LacksLevel { .. } => Reason::Version,
+            NotAdmitted::OtherCluster { .. }
+            | NotAdmitted::NotRestored { .. }
+            | NotAdmitted::NotNamed { .. }
+            | NotAdmitted::NotInSettings { .. } => Reason::WrongCluster,
+            NotAdmitted::Removed(_) => Reason::Removed,
+            NotAdmitted::Replaced { .. } | NotAdmitted::Outdated(_) => Reason::Replaced,
+            NotAdmitted::Outrun(_) | NotAdmitted::Copy(_) => Reason::Outrun,
+            NotAdmitted::ShortLog(_) => Reason::ShortLog,
+            NotAdmitted::OldVersion(_) | NotAdmitted::LacksLevel { .. } => Reason::Version,
             _ => Reason::None,
         }
     }
@@ -121,35 +121,35 @@ impl Refusal {
     /// The refused node.
     pub fn node(&self) -> NodeId {
         match *self {
-            Refusal::OwnNumber(node)
-            | Refusal::NotAMember(node)
-            | Refusal::Waits(node)
-            | Refusal::Reserved(node)
-            | Refusal::NoId { node, .. }
-            | Refusal::NotNamed { node, .. }
-            | Refusal::NotInSettings { node, .. }
-            | Refusal::NoAnswerYet { node, .. }
-            | Refusal::NoPlace { node, .. }
-            | Refusal::NotFormed { node, .. }
-            | Refusal::OtherFounders { node, .. }
-            | Refusal::Outdated(node)
-            | Refusal::Removed(node)
-            | Refusal::Replaced { node, .. }
-            | Refusal::MissingStart(node)
-            | Refusal::Copy(node)
-            | Refusal::OldVersion(node)
-            | Refusal::LacksLevel { node, .. }
-            | Refusal::Outrun(node)
-            | Refusal::ShortLog(node)
-            | Refusal::Recovering(node)
-            | Refusal::Restored(node)
-            | Refusal::HasCluster { node, .. }
-            | Refusal::NoCluster { node, .. }
-            | Refusal::OtherCluster { node, .. }
-            | Refusal::NotRestored { node, .. }
-            | Refusal::OtherMembers { node, .. }
-            | Refusal::OtherIncarnation { node, .. }
-            | Refusal::OtherBackup { node, .. } => node,
+            NotAdmitted::OwnNumber(node)
+            | NotAdmitted::NotAMember(node)
+            | NotAdmitted::Waits(node)
+            | NotAdmitted::Reserved(node)
+            | NotAdmitted::NoId { node, .. }
+            | NotAdmitted::NotNamed { node, .. }
+            | NotAdmitted::NotInSettings { node, .. }
+            | NotAdmitted::NoAnswerYet { node, .. }
+            | NotAdmitted::NoPlace { node, .. }
+            | NotAdmitted::NotFormed { node, .. }
+            | NotAdmitted::OtherFounders { node, .. }
+            | NotAdmitted::Outdated(node)
+            | NotAdmitted::Removed(node)
+            | NotAdmitted::Replaced { node, .. }
+            | NotAdmitted::MissingStart(node)
+            | NotAdmitted::Copy(node)
+            | NotAdmitted::OldVersion(node)
+            | NotAdmitted::LacksLevel { node, .. }
+            | NotAdmitted::Outrun(node)
+            | NotAdmitted::ShortLog(node)
+            | NotAdmitted::Recovering(node)
+            | NotAdmitted::Restored(node)
+            | NotAdmitted::HasCluster { node, .. }
+            | NotAdmitted::NoCluster { node, .. }
+            | NotAdmitted::OtherCluster { node, .. }
+            | NotAdmitted::NotRestored { node, .. }
+            | NotAdmitted::OtherMembers { node, .. }
+            | NotAdmitted::OtherIncarnation { node, .. }
+            | NotAdmitted::OtherBackup { node, .. } => node,
         }
     }
 }

@@ -8,8 +8,8 @@ use super::*;
 const REFUSED: NodeId = NodeId(1);
 const REFUSING: NodeId = NodeId(2);
 
-fn all_refusals() -> Vec<Refusal> {
-    use Refusal::*;
+fn all_refusals() -> Vec<NotAdmitted> {
+    use NotAdmitted::*;
     let (node, own) = (REFUSED, REFUSING);
     let (theirs, ours) = (ClusterId(0xa), ClusterId(0xb));
     let address = || "a:1".to_owned();
@@ -44,9 +44,9 @@ fn all_refusals() -> Vec<Refusal> {
 fn each_sentence_gives_the_refused_node_the_facts_of_its_refusal() {
     for refusal in all_refusals() {
         let facts = RefusalFacts {
-            is_permanent: matches!(refusal, Refusal::Copy(_) | Refusal::Outrun(_)),
-            is_not_added: matches!(refusal, Refusal::NoPlace { is_listed: false, .. }),
-            other_cluster: if let Refusal::OtherCluster { ours, .. } = refusal { Some(ours) } else { None },
+            is_permanent: matches!(refusal, NotAdmitted::Copy(_) | NotAdmitted::Outrun(_)),
+            is_not_added: matches!(refusal, NotAdmitted::NoPlace { is_listed: false, .. }),
+            other_cluster: if let NotAdmitted::OtherCluster { ours, .. } = refusal { Some(ours) } else { None },
         };
         for peer in [ConfiguredBy::Settings, ConfiguredBy::EtcdFlags] {
             let sent = refusal.finding(peer);
@@ -65,6 +65,6 @@ fn a_refused_node_shows_the_same_causes_as_one_of_0_9_0() {
             assert_eq!(phrases::causes_of_finding(&shown.text), shown.causes, "{}", shown.text);
         }
     }
-    let shown = ReceivedRefusal::decode(REFUSED, Some(REFUSING), &Refusal::NotAMember(REFUSED).to_string()).finding;
+    let shown = ReceivedRefusal::decode(REFUSED, Some(REFUSING), &NotAdmitted::NotAMember(REFUSED).to_string()).finding;
     assert_eq!(shown.text, "node 2 refuses this node: it is not a member of this cluster");
 }
