@@ -20,7 +20,7 @@ pub enum Caution {
     UnverifiedReads,
     /// A sole member has no current safety copy (C-201).
     NoSafetyCopy,
-    /// A start on a full disk may fail (C-41).
+    /// A start on a full disk may fail (C-41a).
     NoStandbys,
 }
 

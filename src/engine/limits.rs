@@ -206,7 +206,7 @@ pub const HISTORY_YIELD_WAIT_MS: u64 = 500;
 pub const SNAPSHOT_ASKERS_MAX: usize = 64;
 /// Delay before retrying a snapshot that could not be written, in milliseconds.
 pub const SNAPSHOT_RETAKE_MS: u64 = 10_000;
-/// The same delay if disk space has come back since. The log grows at full speed again, so it must be short (C-41).
+/// The same delay if disk space has come back since. The log grows at full speed again, so it must be short (C-41c).
 pub const SNAPSHOT_RETAKE_WITH_SPACE_MS: u64 = 1_000;
 /// Maximum number of times that [`SNAPSHOT_RETAKE_MS`] doubles for automatic retries. The longest delay is eleven minutes.
 pub const SNAPSHOT_RETAKE_DOUBLED_MAX: u32 = 6;
@@ -286,7 +286,7 @@ pub const ARENA_KEYS_BYTES_MAX: usize = 4 * ARENA_BYTES;
 
 // Snapshot files and restores.
 
-/// Number of complete snapshots to keep while they fit (C-41). The older one and its log can replace the newest.
+/// Number of complete snapshots to keep while they fit (C-41b). The older one and its log can replace the newest.
 pub const SNAPSHOTS_KEPT: usize = 2;
 
 // Diagnostics (C-93).

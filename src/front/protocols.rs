@@ -342,7 +342,7 @@ impl State {
         }
     }
 
-    /// Whether the client would keep waiting for this node's state if the node were left behind (C-41). The other
+    /// Whether the client would keep waiting for this node's state if the node were left behind (C-41f). The other
     /// protocols answer with an error that their clients act on.
     pub(crate) fn relies_on_state(&self) -> bool {
         matches!(self, State::Etcd(client) if client.relies_on_state())

@@ -5,7 +5,7 @@
 //! |---|---|---|
 //! | [`allocated`] | How much memory does applying it take? | the memory plan (C-95) |
 //! | [`passing`] | How much do the copies of a large one take meanwhile? | the smallest member's memory (C-262) |
-//! | [`added`] | How much larger are the keys afterwards? | the capacity of a full node (C-41) |
+//! | [`added`] | How much larger are the keys afterwards? | the capacity of a full node (C-41e) |
 //! | [`returned`] | How large are the values in its results? | the memory for replies (C-180) |
 //! | [`Growth`] | How long can it make a value that a later write returns? | a peer's share of results (C-27) |
 //! | [`touched`] | How much does it copy, return and visit? | an io thread's window (C-26) |

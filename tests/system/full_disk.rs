@@ -1,5 +1,5 @@
-//! Full disks and full memory (C-41). Each node has its own small file system, which is filled and freed again under load. No acknowledged
-//! write is lost, no refused write is applied, and no node exits.
+//! Full disks and full memory (C-41a, C-41e). Each node has its own small file system, which is filled and freed again
+//! under load. No acknowledged write is lost, no refused write is applied, and no node exits.
 //!
 //! The tests need root, `mount` and `mkfs`. Without them, they report what was skipped.
 
@@ -185,28 +185,28 @@ fn filled_and_freed(kind: Kind) {
 }
 
 #[test]
-fn disks_fill_and_are_freed_on_tmpfs_c41() {
+fn disks_fill_and_are_freed_on_tmpfs_c41a_c41e() {
     filled_and_freed(TMPFS);
 }
 
 #[test]
-fn disks_fill_and_are_freed_on_ext4_c41() {
+fn disks_fill_and_are_freed_on_ext4_c41a_c41e() {
     filled_and_freed(EXT4);
 }
 
 #[test]
-fn disks_fill_and_are_freed_on_xfs_c41() {
+fn disks_fill_and_are_freed_on_xfs_c41a_c41e() {
     filled_and_freed(XFS);
 }
 
 #[test]
-fn disks_fill_and_are_freed_on_btrfs_c41() {
+fn disks_fill_and_are_freed_on_btrfs_c41a_c41e() {
     filled_and_freed(BTRFS);
 }
 
 /// Counterexample: blocks that a node releases only refill the share that ext4 keeps for root, and no start succeeds.
 #[test]
-fn a_node_restarts_on_an_ext4_that_root_has_filled_c41() {
+fn a_node_restarts_on_an_ext4_that_root_has_filled_c41a() {
     // Root's share of this size is more than the node can release.
     let kind = Kind { mib: 4096, ..EXT4 };
     let Some((mut cluster, _mounts)) = start_last_on("full-for-root", 1, kind, &[]) else { return };
@@ -241,7 +241,7 @@ fn write_large(cluster: &Cluster, count: usize) -> Result<(), client::Error> {
 
 /// Counterexample: the node takes the failure for a quota, reports no free space, and refuses writes for ever.
 #[test]
-fn a_reserve_on_xfs_grows_although_it_is_larger_than_the_free_space_c41() {
+fn a_reserve_on_xfs_grows_although_it_is_larger_than_the_free_space_c41a() {
     let dir = tempfile::tempdir().expect("a directory");
     let mounts = Mounts(vec![dir.path().join("xfs")]);
     if let Err(why) = unshare_mounts().and_then(|()| XFS.mount(&mounts.0[0])) {
@@ -253,7 +253,7 @@ fn a_reserve_on_xfs_grows_although_it_is_larger_than_the_free_space_c41() {
 
 /// Counterexample: the operator is told to get a larger disk, although half of it holds the files of an old cluster.
 #[test]
-fn a_warning_about_space_names_the_files_from_before_a_forced_cluster_c41() {
+fn a_warning_about_space_names_the_files_from_before_a_forced_cluster_c41b() {
     let Some((cluster, _mounts)) = start_alone("full-before-force", 24) else { return };
     fs::create_dir(cluster.data(0).join("before-force-7")).expect("a directory");
     fill(&cluster, 0);
@@ -262,7 +262,7 @@ fn a_warning_about_space_names_the_files_from_before_a_forced_cluster_c41() {
 
 /// Counterexample: a balancer keeps sending a third of its calls to the full node, where they time out.
 #[test]
-fn a_full_follower_turns_grpc_clients_away_until_it_has_caught_up_c41() {
+fn a_full_follower_turns_grpc_clients_away_until_it_has_caught_up_c41f() {
     let Some((mut cluster, _mounts)) = start(TMPFS) else { return };
     let node = (cluster.wait_for_leader() + 1) % 3;
     let address = cluster.ports.etcd(node);
@@ -320,7 +320,7 @@ fn start_last_on(name: &str, size: usize, kind: Kind, flags: &[&str]) -> Option<
 /// The keys take a sixth of the volume. The writes pause for snapshots, because they could fill so small a volume
 /// between two checks of the node.
 #[test]
-fn the_second_snapshot_and_the_history_yield_before_any_write_is_refused_c41() {
+fn the_second_snapshot_and_the_history_yield_before_any_write_is_refused_c41b_c41d() {
     let Some((cluster, _mounts)) = start_alone("small-volume", 24) else { return };
     cluster.succeed("history on");
     let mut client = cluster.client_at(0, LONG);
@@ -345,7 +345,7 @@ fn the_second_snapshot_and_the_history_yield_before_any_write_is_refused_c41() {
 }
 
 #[test]
-fn a_sole_member_regains_its_second_snapshot_after_a_restart_with_more_space_c41() {
+fn a_sole_member_regains_its_second_snapshot_after_a_restart_with_more_space_c41b() {
     let Some((mut cluster, _mounts)) = start_alone("regained-snapshot", 64) else { return };
     let data = cluster.data(0);
     let snapshots = || {
@@ -371,7 +371,7 @@ fn a_sole_member_regains_its_second_snapshot_after_a_restart_with_more_space_c41
 
 /// The older snapshot has been sent as a backup, so the node still has it open in case the client resumes.
 #[test]
-fn snapshots_go_on_while_another_process_takes_every_free_block_c41() {
+fn snapshots_go_on_while_another_process_takes_every_free_block_c41b() {
     let Some((cluster, _mounts)) = start_alone("greedy-neighbour", 32) else { return };
     let directory = tempfile::tempdir().expect("a directory");
     for (name, count) in [("first", 30), ("second", 1)] {
@@ -398,7 +398,7 @@ fn snapshots_go_on_while_another_process_takes_every_free_block_c41() {
 
 /// The files that the follower sets aside leave no space for a second copy of the data.
 #[test]
-fn damaged_files_yield_to_the_new_copy_c41() {
+fn damaged_files_yield_to_the_new_copy_c41b() {
     let kind = Kind { mib: 16, ..TMPFS };
     let Some((mut cluster, _mounts)) = start_last_on("small-volume-damaged", 3, kind, &SMALL_FILES) else { return };
     write_large(&cluster, 30).expect("there is space");
@@ -442,7 +442,7 @@ fn a_snapshot_without_free_space_reports_the_cause_everywhere() {
 
 /// At the memory limit, writes that enlarge the state are refused, removals free capacity, and SIGHUP applies a new limit.
 #[test]
-fn a_state_that_has_reached_its_bound_grows_no_more_c41() {
+fn a_state_that_has_reached_its_bound_grows_no_more_c41e() {
     let file = std::env::temp_dir().join(format!("raftkv-state-{}.toml", std::process::id()));
     fs::write(&file, "state-bytes-max = \"2MiB\"\n").expect("a file");
     let cluster = Cluster::start_with("state-full", 1, Setup::with_flags(&["--config", &file.display().to_string()]));

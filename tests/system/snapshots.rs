@@ -298,7 +298,7 @@ fn bytes_in(dir: &Path) -> u64 {
 
 /// No write follows the removal, and it adds almost nothing to the log.
 #[test]
-fn the_files_of_removed_keys_are_freed_and_a_sole_member_regains_its_second_snapshot_c41() {
+fn the_files_of_removed_keys_are_freed_and_a_sole_member_regains_its_second_snapshot_c41b() {
     let cluster = cluster("snapshot-shrink", 1, &["--snapshot-log-bytes", "128KiB"]);
     let snapshots = || names(&cluster.data(0)).iter().filter(|name| name.starts_with("snapshot-0")).count();
     fill(&cluster, 500);

@@ -106,7 +106,7 @@ fn a_gap_stays_visible_and_its_refusal_names_the_nearest_times_c191() {
 }
 
 #[test]
-fn nodes_are_asked_to_keep_what_the_location_has_not_stored_c41() {
+fn nodes_are_asked_to_keep_what_the_location_has_not_stored_c41b() {
     let mut rig = Rig::new(4, None);
     rig.run(5_000, true);
     rig.bucket.contents().is_down = true;

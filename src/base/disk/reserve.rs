@@ -279,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reserve_that_was_copied_without_its_blocks_gets_them_c41() {
+    fn a_reserve_that_was_copied_without_its_blocks_gets_them_c41a() {
         use std::os::unix::fs::MetadataExt as _;
         let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join("reserve");
@@ -291,7 +291,7 @@ mod tests {
 
     #[test]
     #[allow(clippy::disallowed_methods, reason = "a filter holds for one thread")]
-    fn without_fallocate_a_reserve_gets_its_blocks_in_short_steps_c41() {
+    fn without_fallocate_a_reserve_gets_its_blocks_in_short_steps_c41a() {
         let without_fallocate = || {
             crate::seccomp::tests::refuse(libc::SYS_fallocate, libc::SECCOMP_RET_ERRNO | libc::EOPNOTSUPP as u32);
             let directory = tempfile::tempdir().expect("a directory");

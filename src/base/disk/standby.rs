@@ -1,4 +1,4 @@
-//! Standby files, which let a node restart on a disk that gives it no block at all (C-41).
+//! Standby files, which let a node restart on a disk that gives it no block at all (C-41a).
 //!
 //! A [`DiskReserve`] releases its blocks to the file system, which need not give them back. Another process
 //! may take them, and ext4 first refills the share that it keeps for root. A standby file is written over instead, and

@@ -38,15 +38,15 @@ pub const URGENT_PACE: (usize, u64) = (16 * 1024, 1);
 
 /// Once the memory is full, sessions and their results may take this fraction of it. They expire by themselves.
 pub const RESULTS_SHARE: u64 = 16;
-/// On a short disk, sessions keep further values only while they take less than this (C-41). That much fits beside the
+/// On a short disk, sessions keep further values only while they take less than this (C-41e). That much fits beside the
 /// next snapshot on the smallest volume.
 pub const SHORT_DISK_RESULT_BYTES_MAX: u64 = 2 * 1024 * 1024;
 
 /// The free bytes that a growing reserve leaves for the metadata of the file system, which XFS needs.
 pub const METADATA_BYTES: u64 = 1024 * 1024;
 
-/// A node whose disk has kept committed entries from it for this long turns etcd's clients away (C-41). A follower that
-/// only lags applies some entry much sooner.
+/// A node whose disk has kept committed entries from it for this long turns etcd's clients away (C-41f). A follower
+/// that only lags applies some entry much sooner.
 pub const DISK_WAIT_MS: u64 = 3_000;
 
 /// After its start, a node waits this long for the members' reports before it assumes that a silent member is small.
@@ -83,7 +83,7 @@ pub fn significant(store: u64) -> u64 {
     store / 128
 }
 
-/// The size at which keys fill `bytes`. A full store can still grow by two thirty-seconds (C-41).
+/// The size at which keys fill `bytes`. A full store can still grow by two thirty-seconds (C-41e).
 pub fn keys_within(bytes: u64) -> u64 {
     bytes / 34 * 32
 }

@@ -79,7 +79,7 @@ impl DataDirectory {
         }
     }
 
-    /// Removes the old files early, because the new copy needs their space (C-41). Call this only while the node
+    /// Removes the old files early, because the new copy needs their space (C-41b). Call this only while the node
     /// follows a leader, which has all committed entries.
     pub fn give_up_damaged(&self) {
         let aside = self.subdirectory(ASIDE);

@@ -27,7 +27,7 @@ impl DataDirectory {
         self.subdirectory("forced.tmp")
     }
 
-    /// Removes the files that only hold space, which the new files may need (C-41). A running node makes them again.
+    /// Removes the files that only hold space, which the new files may need (C-41b). A running node makes them again.
     pub(crate) fn release_space(&self) -> Result<(), WalError> {
         let holds_space = |name: &&PathBuf| name.to_str().is_some_and(only_holds_space);
         for directory in [self, &self.subdirectory(ASIDE)] {

@@ -147,7 +147,7 @@ fn a_removed_members_keys_can_be_forced_into_a_new_cluster_that_keeps_the_token_
 
 /// Counterexample: the majority is lost, and the survivor cannot start, because its own empty files fill its disk.
 #[test]
-fn a_forced_cluster_gets_the_space_of_reserves_and_spare_files_c41_c137() {
+fn a_forced_cluster_gets_the_space_of_reserves_and_spare_files_c41b_c137() {
     for name in [
         "reserve-log",
         "reserve-snapshots",
@@ -183,7 +183,7 @@ fn has_older_snapshot(files: &VirtualDisk) -> bool {
 
 /// Counterexample: the volume has space for the node's next snapshot, but forcing needs two more copies of the keys.
 #[test]
-fn a_forced_cluster_gets_the_space_of_the_older_snapshot_and_its_log_c41_c137() {
+fn a_forced_cluster_gets_the_space_of_the_older_snapshot_and_its_log_c41b_c137() {
     let (original, forcing) = (member_with_snapshots(), Flags { forces_new_cluster: true, ..flags("b") });
     original.set_free_space(Some(0));
     for operation in 1.. {
@@ -291,7 +291,7 @@ fn forcing_keeps_the_directory_locked_c137() {
 }
 
 #[test]
-fn a_start_without_the_flag_deletes_an_interrupted_copy_c41_c137() {
+fn a_start_without_the_flag_deletes_an_interrupted_copy_c41b_c137() {
     let original = member();
     start(&original, &flags("b")).expect("it starts");
     for operation in 1.. {
@@ -331,7 +331,7 @@ fn a_freeze_stays_with_the_old_files_of_a_forced_node_c314() {
 }
 
 #[test]
-fn a_member_whose_record_changes_starts_on_a_full_disk_c41() {
+fn a_member_whose_record_changes_starts_on_a_full_disk_c41a() {
     let files = member();
     start(&files, &Flags { forces_new_cluster: true, ..flags("b") }).expect("it starts");
     files.set_free_space(Some(1 << 20));

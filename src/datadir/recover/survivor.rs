@@ -217,7 +217,7 @@ impl Survivor {
         Ok((Header { node, incarnation, boot, position, identity, configuration, features, users }, store))
     }
 
-    /// Deletes what the state does not need: the other snapshots, and the log before the one in use (C-41).
+    /// Deletes what the state does not need: the other snapshots, and the log before the one in use (C-41b).
     pub(crate) fn yield_space(self, disk: &Disk) -> Result<(), RecoverError> {
         let Some(newest) = &self.snapshot else { return Ok(()) };
         if snapshot::keep_only(disk, &self.dir, newest.path(), self.log.last.id.index)? {

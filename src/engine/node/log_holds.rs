@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn an_archive_that_is_stuck_holds_the_log_only_outside_the_last_15_percent_c41() {
+    fn an_archive_that_is_stuck_holds_the_log_only_outside_the_last_15_percent_c41b() {
         let page = LogPage { last: Index(LAST), previous: Some(Chain(1)), ..LogPage::default() };
         let held = |stored: u64, read_after: fn(u64) -> u64| {
             let mut holds = LogHolds::default();

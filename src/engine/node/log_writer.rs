@@ -1,5 +1,6 @@
 //! The log writer. Queued appends form a group that costs one sync, and messages that depend on the sync are sent after it (C-10). Log files
-//! covered by durable snapshots are then released (C-5). On a full disk the writer waits (C-41); on any other error the process exits (C-6).
+//! covered by durable snapshots are then released (C-5). On a full disk the writer waits (C-41a); on any other error
+//! the process exits (C-6).
 
 use base::time::{Span, Time};
 use protocol::{Entry, Index, Position, Term};
@@ -220,7 +221,7 @@ mod tests {
 
     /// Counterexample: the compaction that would free the space waits for a group that is full, and that waits for space.
     #[test]
-    fn a_compaction_passes_a_full_group_that_waits_for_space_c41() {
+    fn a_compaction_passes_a_full_group_that_waits_for_space_c41a() {
         let disk = VirtualDisk::new();
         let mut wal = open(&disk);
         let entry_after = |last: &Position, bytes| Entry::after(last, Term(1), EntryKind::Command, vec![7; bytes]);

@@ -19,7 +19,7 @@ const TOLERANCE_PERCENT: u64 = 25;
 const LOG_GROWTH_BYTES: u64 = 16 << 20;
 /// After that, snapshots move at least this many times as fast as the log grows.
 const LOG_RATE_FACTOR: u64 = 2;
-/// The same on a disk with little space for the log (C-41).
+/// The same on a disk with little space for the log (C-41c).
 const TIGHT_LOG_RATE_FACTOR: u64 = 8;
 /// A thread's sleep is rounded up to whole milliseconds. A delay this short is made up for, or high rates could not be
 /// reached.
@@ -64,7 +64,7 @@ pub struct Pace {
     /// The bytes that the log has appended since the current work began.
     log_growth: u64,
     is_disk_tight: bool,
-    /// The rate to which the log is slowed down until the next snapshot is complete (C-41).
+    /// The rate to which the log is slowed down until the next snapshot is complete (C-41c).
     log_bytes_per_second: Option<u64>,
 }
 
@@ -173,7 +173,7 @@ impl Throttle {
 }
 
 /// The size of the next write or truncation: the smallest with which a task keeps up with its [`Throttle`]. On a disk
-/// where each call takes long, small pieces would let the log outrun the snapshot (C-41).
+/// where each call takes long, small pieces would let the log outrun the snapshot (C-41c).
 #[derive(Clone, Copy, Debug)]
 pub(super) struct PieceSize {
     least: u64,
@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_that_slows_the_log_down_runs_at_the_speed_of_the_disk_c41() {
+    fn a_snapshot_that_slows_the_log_down_runs_at_the_speed_of_the_disk_c41c() {
         let mut rig = Rig::new(None);
         rig.pace.follow(&Plan { log_bytes_per_second: Some(MIB), ..Plan::default() });
         rig.second(true, MIB, |_| 5_000);

@@ -102,7 +102,7 @@ impl SnapshotFetcher {
     pub fn review(&mut self, now: Time, applied: Index, leader: Option<NodeId>, shared: &mut Shared) {
         let Some(Active { wanted, deadline, .. }) = &mut self.active else { return };
         if applied >= wanted.offer.last.index {
-            // The node takes no snapshot during a fetch, so its log would grow until the file is complete (C-41).
+            // The node takes no snapshot during a fetch, so its log would grow until the file is complete (C-41b).
             info!("{wanted} is no longer needed, because its entries have arrived");
             self.active = None;
             self.output.clear();

@@ -29,7 +29,7 @@ pub struct SnapshotServer {
     /// The number of open connections in each [`Role`].
     connections: [usize; 4],
     pub(super) holds: LogHolds,
-    /// Snapshots that end before this index are not sent any further, because their space is needed (C-41).
+    /// Snapshots that end before this index are not sent any further, because their space is needed (C-41b).
     oldest_sent: Index,
     /// The rate limit shared by all peer connections.
     throttle: Throttle,

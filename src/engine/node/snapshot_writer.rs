@@ -1,6 +1,6 @@
 //! Writes a snapshot while the state keeps changing. Each step writes one piece, at a limited rate, which leaves disk
 //! and CPU time for log syncs and client reads. The limit does not apply while the snapshot holds memory that is needed
-//! (C-21), or while a fetch (C-41) or a stop (C-201) waits for it.
+//! (C-21), or while a fetch (C-41b) or a stop (C-201) waits for it.
 
 use base::caution;
 use base::cautions::{self, Caution};
@@ -105,7 +105,7 @@ impl SnapshotWriter {
     }
 }
 
-/// Records a finished snapshot and removes old ones. The previous snapshot becomes the fallback (C-41).
+/// Records a finished snapshot and removes old ones. The previous snapshot becomes the fallback (C-41b).
 fn finished(summary: &Summary, shared: &mut Shared) -> SnapshotFile {
     let Summary { position, bytes, keys, .. } = *summary;
     base::mark!("node: snapshot taken");

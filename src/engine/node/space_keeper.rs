@@ -1,5 +1,5 @@
-//! Carries out the rule for disk space (C-41): measures the node's files a few times per second, lets the fallback
-//! and the spare files yield, and sends the replica its part of the plan.
+//! Carries out the rule for disk space (C-41b, C-41c): measures the node's files a few times per second, lets the
+//! fallback and the spare files yield, and sends the replica its part of the plan.
 
 use base::disk;
 use base::time::{Span, Time};

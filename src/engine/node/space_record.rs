@@ -1,5 +1,5 @@
-//! The file `space`, in which a node records the needs of others across a restart (C-41). Without it, the history would
-//! outgrow a member that is down, and the log would be compacted before an archiver has reconnected.
+//! The file `space`, in which a node records the needs of others across a restart (C-41b, C-41d). Without it, the
+//! history would outgrow a member that is down, and the log would be compacted before an archiver has reconnected.
 //!
 //! ```text
 //! raftkv space 1

@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn starts_are_recorded_on_a_disk_that_gives_no_block_c41() {
+    fn starts_are_recorded_on_a_disk_that_gives_no_block_c41a() {
         let disk = VirtualDisk::new();
         begin(&disk, 1);
         text_file::standbys(Path::new(DIR), NAME).provide(&Disk::virtual_(disk.clone()), None).expect("there is space");

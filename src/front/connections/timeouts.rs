@@ -1,4 +1,4 @@
-//! Closes connections that are too slow, that have not logged in in time (C-62), or that the node cannot serve (C-41).
+//! Closes connections that are too slow, that have not logged in in time (C-62), or that the node cannot serve (C-41f).
 
 use std::cmp::Reverse;
 

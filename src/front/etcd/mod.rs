@@ -274,7 +274,7 @@ impl FrontEnd {
     }
 
     /// Whether an etcd would not be running in this node's place: it has not joined its cluster (C-177), or its disk
-    /// has failed it (C-41).
+    /// has failed it (C-41f).
     fn is_absent(&self, published: &Published) -> bool {
         self.shared.settings.is_under_etcd_flags && published.is_outsider() || published.is_left_behind()
     }

@@ -104,7 +104,7 @@ impl Call<'_, '_> {
     }
 
     /// Whether a series may start. None starts while the node is short of space, because a series succeeds or fails as a whole: one SET that
-    /// needs more space would also fail the SETs that need none (C-41).
+    /// needs more space would also fail the SETs that need none (C-41e).
     fn may_begin_series(&self, is_read: bool) -> bool {
         !self.following.is_empty()
             && (is_read || !self.client.has_lone_set)

@@ -280,7 +280,7 @@ impl WalLoop {
         Some((end, synced.bytes))
     }
 
-    /// Records a full disk, which the node treats like a stalled disk (C-41). Any other error exits the process.
+    /// Records a full disk, which the node treats like a stalled disk (C-41a). Any other error exits the process.
     fn is_full_or_fail(&self, error: &WalError) {
         if !error.is_no_space() {
             fail(error);
@@ -480,7 +480,7 @@ mod tests {
 
     /// Counterexample: groups are larger than the longest pause makes up for, so the log outruns a slow snapshot.
     #[test]
-    fn a_limited_rate_limits_the_size_of_a_group_c41() {
+    fn a_limited_rate_limits_the_size_of_a_group_c41c() {
         let handle = ThreadHandle::in_park();
         let raft = ThreadHandle::in_park();
         let (appends, appends_in) = Appends::to(handle.parking.clone());
@@ -507,7 +507,7 @@ mod tests {
 
     /// The second append wakes the thread, which must not end the pause. A slow machine only lengthens the time.
     #[test]
-    fn a_limited_rate_delays_the_next_commit_until_the_pause_is_over_c41() {
+    fn a_limited_rate_delays_the_next_commit_until_the_pause_is_over_c41c() {
         let handle = ThreadHandle::in_park();
         let raft = ThreadHandle::in_park();
         let (appends, appends_in) = Appends::to(handle.parking.clone());

@@ -1,4 +1,4 @@
-//! Measures the snapshot files, and gives up all but one after that one has been read back (C-41).
+//! Measures the snapshot files, and gives up all but one after that one has been read back (C-41b).
 
 use base::disk::Disk;
 use kv::snapshot::Piece;

@@ -147,7 +147,7 @@ impl IncrementalWriter {
     }
 
     fn advance(&mut self, snapshots: &mut Snapshots, reader: &mut Reader) -> Result<Progress<Summary>, SnapshotError> {
-        // The older snapshot may have become the reserve since the file was created (C-41).
+        // The older snapshot may have become the reserve since the file was created (C-41b).
         if !std::mem::replace(&mut self.has_begun, true) {
             if !self.is_copy() {
                 self.output.write_over_reserve(&self.disk)?;

@@ -1,4 +1,4 @@
-//! Disk space management (C-41): the rule in `plan.rs`, and the reserve files that it sizes.
+//! Disk space management (C-41a, C-41b): the rule in `plan.rs`, and the reserve files that it sizes.
 //!
 //! ```text
 //! data directory

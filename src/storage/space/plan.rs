@@ -1,4 +1,5 @@
-//! The rule for disk space (C-41), as a pure function from the sizes of a node's files to what it must do about them.
+//! The rule for disk space (C-41b, C-41c), as a pure function from the sizes of a node's files to what it must do about
+//! them.
 //!
 //! A node *needs* its newest snapshot, the log after it, and space for the next snapshot. Everything else *yields*:
 //!

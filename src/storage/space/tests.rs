@@ -49,7 +49,7 @@ fn with_state(next: u64) -> Usage {
 }
 
 #[test]
-fn a_full_disk_is_seen_before_the_reserve_is_drawn_on_c41() {
+fn a_full_disk_is_seen_before_the_reserve_is_drawn_on_c41a() {
     let mut rig = Rig::new(8 * MIB);
     let found = rig.check(&Usage::default());
     assert_eq!((found.plan.capacity, found.reserved, found.free), (Capacity::Enough, MIB, 7 * MIB));
@@ -59,7 +59,7 @@ fn a_full_disk_is_seen_before_the_reserve_is_drawn_on_c41() {
 }
 
 #[test]
-fn the_reported_space_requirement_is_sufficient_c41() {
+fn the_reported_space_requirement_is_sufficient_c41b() {
     for usage in [Usage::default(), with_state(MIB / 2)] {
         for (less, capacity) in [(50 * KIB, Capacity::NoGrowth), (0, Capacity::Enough)] {
             let mut rig = Rig::new(8 * MIB);
@@ -74,7 +74,7 @@ fn the_reported_space_requirement_is_sufficient_c41() {
 }
 
 #[test]
-fn free_space_is_used_when_nothing_can_be_reserved_c41() {
+fn free_space_is_used_when_nothing_can_be_reserved_c41a() {
     let mut rig = Rig::new(8 * MIB);
     rig.disk.fail_write(1);
     for (reserved, has_error) in [(0, true), (MIB, false)] {
@@ -85,7 +85,7 @@ fn free_space_is_used_when_nothing_can_be_reserved_c41() {
 }
 
 #[test]
-fn capacity_falls_with_the_log_reserve_and_returns_with_free_space_c41() {
+fn capacity_falls_with_the_log_reserve_and_returns_with_free_space_c41e() {
     let mut rig = Rig::new(80 * MIB);
     rig.check(&Usage::default());
     rig.leave(0);
@@ -110,7 +110,7 @@ fn capacity_falls_with_the_log_reserve_and_returns_with_free_space_c41() {
 }
 
 #[test]
-fn the_next_snapshot_fits_when_other_processes_fill_the_disk_c41() {
+fn the_next_snapshot_fits_when_other_processes_fill_the_disk_c41b() {
     let mut rig = Rig::new(8 * MIB);
     let usage = with_state(2 * MIB);
     assert_eq!(rig.check(&usage).reserved, 3 * MIB);
@@ -123,7 +123,7 @@ fn the_next_snapshot_fits_when_other_processes_fill_the_disk_c41() {
 }
 
 #[test]
-fn a_process_that_fills_the_disk_slowly_gets_none_of_the_log_reserve_c41() {
+fn a_process_that_fills_the_disk_slowly_gets_none_of_the_log_reserve_c41a() {
     let mut rig = Rig::new(8 * MIB);
     let usage = with_state(MIB);
     let mut found = rig.check(&usage);
@@ -141,7 +141,7 @@ fn a_process_that_fills_the_disk_slowly_gets_none_of_the_log_reserve_c41() {
 }
 
 #[test]
-fn the_older_snapshot_yields_to_the_next_one_and_not_to_another_process_c41() {
+fn the_older_snapshot_yields_to_the_next_one_and_not_to_another_process_c41b() {
     let mut rig = Rig::new(8 * MIB);
     let usage = Usage { fallback: MIB, ..with_state(MIB) };
     rig.check(&usage);
@@ -152,7 +152,7 @@ fn the_older_snapshot_yields_to_the_next_one_and_not_to_another_process_c41() {
 }
 
 #[test]
-fn the_space_of_a_fallback_that_has_yielded_stays_with_the_next_snapshot_c41() {
+fn the_space_of_a_fallback_that_has_yielded_stays_with_the_next_snapshot_c41b() {
     let mut rig = Rig::new(8 * MIB);
     let usage = with_state(MIB);
     let with_fallback = Usage { fallback: 3 * MIB, ..usage };
@@ -172,7 +172,7 @@ fn the_space_of_a_fallback_that_has_yielded_stays_with_the_next_snapshot_c41() {
 
 /// The log of a fallback that has yielded counts as spare files until it is deleted.
 #[test]
-fn on_a_full_disk_the_reserve_does_not_shrink_for_files_that_must_be_deleted_c41() {
+fn on_a_full_disk_the_reserve_does_not_shrink_for_files_that_must_be_deleted_c41b() {
     let usage = with_state(MIB);
     for with_files in [Usage { spares: MIB, ..usage }, Usage { held: MIB, ..usage }] {
         for unfinished in [None, Some(0)] {
@@ -186,14 +186,14 @@ fn on_a_full_disk_the_reserve_does_not_shrink_for_files_that_must_be_deleted_c41
 }
 
 #[test]
-fn a_reserve_that_shrinks_frees_only_whole_blocks_c41() {
+fn a_reserve_that_shrinks_frees_only_whole_blocks_c41b() {
     let rig = Rig::new(8 * MIB);
     rig.space.log.resize(MIB + 10).expect("there is space");
     assert_eq!(adjust(&rig.space.log, MIB / 2 + 5, 0).expect("a good disk"), MIB / 2);
 }
 
 #[test]
-fn a_log_that_is_held_for_others_causes_no_snapshot_c41() {
+fn a_log_that_is_held_for_others_causes_no_snapshot_c41b() {
     let volume = Volume { total: 100 * GIB, free: 90 * GIB, ..Volume::default() };
     for held_log in [0, DEFAULTS.segment, 10 * GIB] {
         let plan = Plan::new(&DEFAULTS, &Usage { fallback: held_log, ..with_state(GIB) }, &volume, Capacity::Enough);
@@ -203,7 +203,7 @@ fn a_log_that_is_held_for_others_causes_no_snapshot_c41() {
 }
 
 #[test]
-fn the_snapshot_reserve_and_spare_files_leave_the_last_15_percent_free_c41() {
+fn the_snapshot_reserve_and_spare_files_leave_the_last_15_percent_free_c41b() {
     for free in (1..40).map(|percent| percent * GIB) {
         // An earlier version has left a reserve for three snapshots.
         for (mut snapshot_reserve, mut spares) in [(0, 0), (0, 3 * GIB), (12 * GIB, GIB)] {
@@ -293,7 +293,7 @@ impl Model {
 }
 
 #[test]
-fn files_stay_within_four_times_the_state_and_three_times_between_snapshots_c41() {
+fn files_stay_within_four_times_the_state_and_three_times_between_snapshots_c41b() {
     for (keys, history) in [(MIB, 0), (100 * MIB, 0), (GIB, 2 * GIB), (8 * GIB, 0)] {
         let mut model = Model::new(keys, DEFAULTS.segment);
         let mut had_fallback = false;
@@ -311,7 +311,7 @@ fn files_stay_within_four_times_the_state_and_three_times_between_snapshots_c41(
 }
 
 #[test]
-fn the_reserve_and_half_empty_segments_count_towards_the_bound_at_rest_c41() {
+fn the_reserve_and_half_empty_segments_count_towards_the_bound_at_rest_c41b() {
     let is_too_large = |older, lasting_log| {
         let usage = Usage { older, fallback: 7 * GIB, log: lasting_log, lasting_log, ..with_state(4 * GIB) };
         let volume =
@@ -322,7 +322,7 @@ fn the_reserve_and_half_empty_segments_count_towards_the_bound_at_rest_c41() {
 }
 
 #[test]
-fn a_volume_of_8_gib_takes_2_gib_of_keys_and_endless_updates_c41() {
+fn a_volume_of_8_gib_takes_2_gib_of_keys_and_endless_updates_c41b() {
     let mut model = Model::new(2 * GIB, DEFAULTS.segment);
     for _ in 0..5_000 {
         model.step(7_500 * MIB, 2 * GIB, 2 * GIB);
@@ -333,7 +333,7 @@ fn a_volume_of_8_gib_takes_2_gib_of_keys_and_endless_updates_c41() {
 
 /// ext4 leaves about five sixths of a small volume for files.
 #[test]
-fn a_small_volume_takes_a_quarter_of_its_size_in_keys_and_endless_updates_c41() {
+fn a_small_volume_takes_a_quarter_of_its_size_in_keys_and_endless_updates_c41b() {
     for volume in [256, 320, 400, 512, 700, 1_024].map(|mib| mib * MIB) {
         let total = volume / 6 * 5;
         let mut model = Model::new(volume / 4, default_segment_bytes(total));
@@ -345,7 +345,7 @@ fn a_small_volume_takes_a_quarter_of_its_size_in_keys_and_endless_updates_c41() 
 }
 
 #[test]
-fn the_log_stops_before_it_takes_the_space_of_the_next_snapshot_c41() {
+fn the_log_stops_before_it_takes_the_space_of_the_next_snapshot_c41c() {
     let plan = |free| {
         let volume = Volume { total: 100 * GIB, free, log_reserve: 64 * MIB, ..Volume::default() };
         let plan = Plan::new(&DEFAULTS, &Usage { log: GIB, ..with_state(2 * GIB) }, &volume, Capacity::Enough);
@@ -360,7 +360,7 @@ fn the_log_stops_before_it_takes_the_space_of_the_next_snapshot_c41() {
 
 /// Counterexample: a new member replays the log in one grant. Its state grows as much, and then fits into no snapshot.
 #[test]
-fn a_grant_leaves_space_for_the_state_that_its_entries_add_c41() {
+fn a_grant_leaves_space_for_the_state_that_its_entries_add_c41c() {
     for total in [40 * MIB, 256 * MIB, 8 * GIB] {
         let sizes = Sizes { segment: default_segment_bytes(total), ..DEFAULTS };
         let plan_after = |log| {
@@ -374,7 +374,7 @@ fn a_grant_leaves_space_for_the_state_that_its_entries_add_c41() {
 
 /// A volume of 1 GiB has 905 MiB for files. The clients write faster than the disk takes the snapshot.
 #[test]
-fn a_log_that_would_outrun_its_snapshot_is_slowed_down_instead_of_refused_c41() {
+fn a_log_that_would_outrun_its_snapshot_is_slowed_down_instead_of_refused_c41c() {
     const CHECKS_PER_SECOND: u64 = 10;
     let next = 300 * MIB;
     for disk_rate in [30 * MIB, 8 * MIB] {
@@ -402,7 +402,7 @@ fn a_log_that_would_outrun_its_snapshot_is_slowed_down_instead_of_refused_c41() 
 }
 
 #[test]
-fn a_transfer_goes_on_until_its_space_is_really_needed_c41() {
+fn a_transfer_goes_on_until_its_space_is_really_needed_c41b() {
     let plan = |free| {
         let volume = Volume { total: 8 * GIB, free, log_reserve: 64 * MIB, ..Volume::default() };
         let usage = Usage { held: 3 * GIB, fallback: GIB, ..with_state(3 * GIB) };
@@ -415,7 +415,7 @@ fn a_transfer_goes_on_until_its_space_is_really_needed_c41() {
 
 /// The capacity counts on the fallback, although no snapshot will ask for its space.
 #[test]
-fn a_small_fallback_yields_to_a_log_that_is_running_out_of_its_reserve_c41() {
+fn a_small_fallback_yields_to_a_log_that_is_running_out_of_its_reserve_c41b() {
     let needs_space = |log_reserve| {
         let volume = Volume { total: 8 * GIB, log_reserve, ..Volume::default() };
         let usage = Usage { older: GIB / 4, fallback: GIB / 4, ..with_state(GIB) };
@@ -426,7 +426,7 @@ fn a_small_fallback_yields_to_a_log_that_is_running_out_of_its_reserve_c41() {
 
 /// Counterexample: the keys fill the volume, and updates add the least history. Then only removals are accepted.
 #[test]
-fn the_least_history_yields_before_updates_are_refused_c41() {
+fn the_least_history_yields_before_updates_are_refused_c41d() {
     for (total, keys) in [(230 * MIB, 100 * MIB), (8 * GIB, 4_000 * MIB)] {
         let plan = |next| {
             let volume = Volume { total, free: total - next, ..Volume::default() };
@@ -439,7 +439,7 @@ fn the_least_history_yields_before_updates_are_refused_c41() {
 
 /// Counterexample: the log takes all its space while a slow disk reads the newest snapshot back.
 #[test]
-fn the_log_is_slowed_down_before_a_due_snapshot_begins_c41() {
+fn the_log_is_slowed_down_before_a_due_snapshot_begins_c41c() {
     let plan = |log| {
         let volume = Volume { total: GIB, free: 768 * MIB - log, ..Volume::default() };
         Plan::new(&DEFAULTS, &Usage { log, ..with_state(256 * MIB) }, &volume, Capacity::Enough)
@@ -449,7 +449,7 @@ fn the_log_is_slowed_down_before_a_due_snapshot_begins_c41() {
 
 /// Counterexample: a snapshot is complete, and the log counts on the older one. It stalls before that has yielded.
 #[test]
-fn during_a_read_back_the_log_is_slowed_down_to_the_space_at_hand_c41() {
+fn during_a_read_back_the_log_is_slowed_down_to_the_space_at_hand_c41c() {
     let rate = |free| {
         let volume = Volume { total: GIB, free, log_reserve: DEFAULTS.log_reserve / 2, ..Volume::default() };
         let usage = Usage { older: 200 * MIB, fallback: 500 * MIB, is_reading_back: true, ..with_state(200 * MIB) };
@@ -460,7 +460,7 @@ fn during_a_read_back_the_log_is_slowed_down_to_the_space_at_hand_c41() {
 }
 
 #[test]
-fn on_a_shared_file_system_the_history_yields_before_new_keys_are_refused_c41() {
+fn on_a_shared_file_system_the_history_yields_before_new_keys_are_refused_c41d() {
     let plan = |history| {
         let next = 64 * MIB + history;
         let volume = Volume { total: 2 * GIB, free: 172 * MIB - next, log_reserve: 64 * MIB, ..Volume::default() };
@@ -470,7 +470,7 @@ fn on_a_shared_file_system_the_history_yields_before_new_keys_are_refused_c41() 
 }
 
 #[test]
-fn a_busy_node_reuses_the_files_of_a_fallback_that_yields_c41() {
+fn a_busy_node_reuses_the_files_of_a_fallback_that_yields_c41b() {
     let plan = |usage: Usage, snapshot_reserve| {
         let volume = Volume { total: 100 * GIB, free: 50 * GIB, snapshot_reserve, ..Volume::default() };
         Plan::new(&DEFAULTS, &usage, &volume, Capacity::Enough)
@@ -486,7 +486,7 @@ fn a_busy_node_reuses_the_files_of_a_fallback_that_yields_c41() {
 }
 
 #[test]
-fn no_write_is_refused_for_the_space_of_the_safety_copy_c41() {
+fn no_write_is_refused_for_the_space_of_the_safety_copy_c41b() {
     let sizes = Sizes { segment: 1 << 20, snapshot_log: 1 << 20, log_reserve: 64 << 20 };
     let usage = Usage { next: 32 << 20, copy: 32 << 20, ..Usage::default() };
     let full = Volume { total: 1 << 30, log_reserve: 64 << 20, snapshot_reserve: 32 << 20, free: 0, inherited: 0 };

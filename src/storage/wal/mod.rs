@@ -360,8 +360,8 @@ impl Wal {
 
     /// Makes the group durable: first the meta files if they changed (C-7), then all entries with one write and one sync.
     ///
-    /// If the disk is full, the group is kept, and may be extended and committed again later (C-41). After any other error the log refuses all
-    /// calls, and the process must exit with the error's exit code (C-6).
+    /// If the disk is full, the group is kept, and may be extended and committed again later (C-41a). After any other
+    /// error the log refuses all calls, and the process must exit with the error's exit code (C-6).
     pub fn commit(&mut self) -> Result<Synced, WalError> {
         self.refuse_if_poisoned()?;
         let committed = self.commit_group();

@@ -151,7 +151,7 @@ impl Preparer {
         self.shared.segment_bytes
     }
 
-    /// The files that a start writes its segment over if the disk is full (C-41).
+    /// The files that a start writes its segment over if the disk is full (C-41a).
     pub fn standbys(&self) -> Standbys {
         Standbys::new(&self.shared.dir, "segment", self.urgent_bytes())
     }

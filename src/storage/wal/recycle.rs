@@ -42,7 +42,7 @@ struct Files {
     demand: usize,
     /// The file system cannot overwrite old files efficiently.
     is_reuse_slow: bool,
-    /// The number of spare files that the disk has space for, if it is limited (C-41).
+    /// The number of spare files that the disk has space for, if it is limited (C-41b).
     spares_allowed: Option<usize>,
     /// The disk was too full even to remove a file.
     is_paused: bool,

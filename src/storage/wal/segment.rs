@@ -162,7 +162,7 @@ impl Unfinished {
     }
 
     /// Like [`Unfinished::fill`], but allocates blocks that read as zeroes without writing them. If allocation fails, writes zeroes instead,
-    /// which can draw on the reserve (C-41).
+    /// which can draw on the reserve (C-41a).
     ///
     /// The first call allocates the whole rest of the file. A file allocated in steps would have dozens of extents. They would not fit in the
     /// inode, so each sync of the log would have to write an extra block of extents.

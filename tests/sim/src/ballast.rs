@@ -1,5 +1,5 @@
 //! Large values that make the state grow and shrink in waves. The other keys of a run are smaller than the fixed part
-//! of the bound on disk use (C-41), so they alone would never test the part that depends on the state.
+//! of the bound on disk use (C-41b), so they alone would never test the part that depends on the state.
 //!
 //! The clients overwrite the ballast in every second period. In the periods between, they either remove it or rest.
 

@@ -226,7 +226,7 @@ impl IoThread {
         id
     }
 
-    /// Reconnects the local clients that a node has turned away because it is left behind (C-41).
+    /// Reconnects the local clients that a node has turned away because it is left behind (C-41f).
     fn reconnect_locals(&mut self) {
         if !self.front.service().published().is_left_behind() {
             return;

@@ -1,4 +1,4 @@
-//! Checks the rule for disk space (C-41) against the files on the simulated disks.
+//! Checks the rule for disk space (C-41b) against the files on the simulated disks.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -144,7 +144,7 @@ impl World {
             seen.checks_above_bound += 1;
         }
         if seen.checks_above_bound > CHECKS_TOLERATED {
-            violated("C-41: files stay within their bound", id, format!("{used} bytes for {state}: {files:?}"));
+            violated("C-41b: files stay within their bound", id, format!("{used} bytes for {state}: {files:?}"));
         }
     }
 
@@ -191,7 +191,7 @@ impl Node {
     pub fn check_verified(&self, verified: Index) {
         let seen = &self.running().disk_use;
         if seen.damaged == Some(verified) && seen.reading_back == Some(verified) {
-            violated("C-41: a fallback yields only to an intact snapshot", self.id, format!("at {verified}"));
+            violated("C-41b: a fallback yields only to an intact snapshot", self.id, format!("at {verified}"));
         }
     }
 

@@ -188,8 +188,8 @@ impl World {
             Ok(()) => {}
             Err(error) if error.is_no_space() && node.disk_is_full => {
                 base::mark!("simulation: no space for the log");
-                // C-41: the disk is full, so the appends wait and more join them. Segments covered by snapshots are removed. Sometimes space
-                // is freed.
+                // C-41a: the disk is full, so the appends wait and more join them. Segments covered by snapshots are
+                // removed. Sometimes space is freed.
                 let joined = process.writer.free_space(&mut process.appends).and_then(|()| process.join_group());
                 match joined {
                     Err(WalError::Disk(_)) if node.disk_fails => return self.crash(id, false, Span::millis(100)),

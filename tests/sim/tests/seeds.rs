@@ -262,7 +262,7 @@ mod sabotage {
     }
 
     #[test]
-    fn sabotage_of_the_fallback_snapshot_is_found_c41() {
+    fn sabotage_of_the_fallback_snapshot_is_found_c41b() {
         // Large writes outrun a slow worker, so most snapshots are read back, and rot has time to hit them first.
         // The search begins at a seed that is known to find the bug.
         let seeds = (16..76).map(|seed| {
@@ -274,7 +274,7 @@ mod sabotage {
             (profile.value_bytes, profile.snapshot_log_bytes, profile.segment_bytes) = (1_000, 2_000, 16 * 1024);
             profile
         });
-        assert_found(Bug::FallbackYieldsUnread, "C-41: a fallback yields only to an intact snapshot", seeds);
+        assert_found(Bug::FallbackYieldsUnread, "C-41b: a fallback yields only to an intact snapshot", seeds);
     }
 
     #[test]

@@ -28,7 +28,7 @@ fn settings_are_corrected_reloaded_and_made_equal() {
 }
 
 #[test]
-fn a_full_state_gets_a_higher_limit_or_loses_keys_c41() {
+fn a_full_state_gets_a_higher_limit_or_loses_keys_c41e() {
     let Some([mut db0]) = machines() else { return };
     found(&mut [db0.set("state-bytes-max = '1MiB'")]);
     let fill = "head -c 700000 /dev/zero >value; for key in a b c d e; do raftkv update $key @value; done";

@@ -117,7 +117,7 @@ fn header(Taker { node, incarnation }: Taker, store: &Store) -> Header {
 }
 
 #[test]
-fn a_failed_removal_is_repeated_without_another_read_back_c41() {
+fn a_failed_removal_is_repeated_without_another_read_back_c41b() {
     let mut rig = Rig::new(&[100_000, 10]);
     rig.disk.set_read_only(true);
     assert_eq!(rig.run(), 1);
@@ -129,7 +129,7 @@ fn a_failed_removal_is_repeated_without_another_read_back_c41() {
 
 /// Counterexample: the snapshot goes on right after the read-back, and finds the disk full before the files are gone.
 #[test]
-fn a_snapshot_waits_a_while_for_the_deletion_of_the_fallback_c41() {
+fn a_snapshot_waits_a_while_for_the_deletion_of_the_fallback_c41b() {
     let mut rig = Rig::new(&[100_000, 10]);
     rig.disk.set_free_space(Some(0));
     rig.disk.set_read_only(true);
@@ -142,7 +142,7 @@ fn a_snapshot_waits_a_while_for_the_deletion_of_the_fallback_c41() {
 }
 
 #[test]
-fn the_file_of_an_interrupted_fetch_counts_as_space_and_yields_c41() {
+fn the_file_of_an_interrupted_fetch_counts_as_space_and_yields_c41b() {
     let mut rig = Rig::new(&[20_000]);
     let part = Disk::virtual_(rig.disk.clone()).create(Path::new(PART));
     part.and_then(|file| file.allocate(100_000)).expect("there is space");
@@ -156,7 +156,7 @@ fn the_file_of_an_interrupted_fetch_counts_as_space_and_yields_c41() {
 }
 
 #[test]
-fn the_limit_of_a_node_that_has_not_measured_its_state_covers_its_snapshot_c41() {
+fn the_limit_of_a_node_that_has_not_measured_its_state_covers_its_snapshot_c41d() {
     let mut rig = Rig::new(&[20_000]);
     rig.disk.set_free_space(Some(30_000));
     rig.run();
@@ -167,7 +167,7 @@ fn the_limit_of_a_node_that_has_not_measured_its_state_covers_its_snapshot_c41()
 /// Counterexample: a node restarts on a full disk, and shrinks its reserve to the state before the replay. Another
 /// process takes the blocks, and the log can never be compacted again.
 #[test]
-fn the_snapshot_reserve_stays_while_the_log_is_replayed_c41() {
+fn the_snapshot_reserve_stays_while_the_log_is_replayed_c41b() {
     let mut rig = Rig::new(&[]);
     let reserves = [(4_096, false), (64, true), (64, false)].map(|(snapshot_bytes, is_replaying)| {
         rig.now += POLL;
@@ -179,7 +179,7 @@ fn the_snapshot_reserve_stays_while_the_log_is_replayed_c41() {
 
 /// Counterexample: the history is compacted during a snapshot. The log gets the space that the snapshot still needs.
 #[test]
-fn a_snapshot_in_progress_keeps_the_space_of_the_state_that_it_began_with_c41() {
+fn a_snapshot_in_progress_keeps_the_space_of_the_state_that_it_began_with_c41b() {
     let mut rig = Rig::new(&[]);
     rig.begin_snapshot(50_000);
     let state = StateSize { snapshot_bytes: 1_000, taking_bytes: 50_000, ..StateSize::default() };
@@ -188,7 +188,7 @@ fn a_snapshot_in_progress_keeps_the_space_of_the_state_that_it_began_with_c41() 
 }
 
 #[test]
-fn the_log_is_held_for_an_archiver_that_has_left_until_the_space_is_needed_c41() {
+fn the_log_is_held_for_an_archiver_that_has_left_until_the_space_is_needed_c41b() {
     let mut rig = Rig::new(&[20_000, 20_000]);
     let server = &mut rig.worker.server;
     let mut connection = server.open(rig.now, None, &mut Vec::new());
@@ -224,7 +224,7 @@ fn the_log_is_held_after_a_restart_until_the_archiver_can_have_reconnected_c190(
 }
 
 #[test]
-fn the_time_of_a_snapshot_counts_until_the_next_one_has_ended_c41() {
+fn the_time_of_a_snapshot_counts_until_the_next_one_has_ended_c41c() {
     let mut rig = Rig::new(&[]);
     let seconds_after = |rig: &mut Rig, ms| {
         rig.now += Span::millis(ms);
@@ -245,7 +245,7 @@ fn the_time_of_a_snapshot_counts_until_the_next_one_has_ended_c41() {
 
 /// Counterexample: the others restart while a small member is down. The history outgrows it, and it cannot return.
 #[test]
-fn the_volumes_of_the_other_members_outlast_a_restart_c41() {
+fn the_volumes_of_the_other_members_outlast_a_restart_c41d() {
     let mut rig = Rig::new(&[]);
     let volumes = [(1, 815), (2, 4_711)].map(|(node, snapshot_max)| MemberVolume {
         node: NodeId(node),
@@ -266,7 +266,7 @@ fn the_volumes_of_the_other_members_outlast_a_restart_c41() {
 }
 
 #[test]
-fn a_volume_that_shrinks_for_other_files_keeps_its_reported_size_c41() {
+fn a_volume_that_shrinks_for_other_files_keeps_its_reported_size_c41d() {
     let mut rig = Rig::new(&[20_000]);
     rig.keeper.snapshot_max = 0;
     let reported = [10_000_000, 100_000].map(|free| {
@@ -279,7 +279,7 @@ fn a_volume_that_shrinks_for_other_files_keeps_its_reported_size_c41() {
 
 /// The keeper has no turn between the end of one snapshot and the request for the next.
 #[test]
-fn a_snapshot_right_after_another_gets_the_space_of_the_older_one_c41() {
+fn a_snapshot_right_after_another_gets_the_space_of_the_older_one_c41b() {
     let mut rig = Rig::new(&[20_000, 20_000]);
     rig.run();
     rig.disk.set_free_space(Some(0));
@@ -291,7 +291,7 @@ fn a_snapshot_right_after_another_gets_the_space_of_the_older_one_c41() {
 }
 
 #[test]
-fn a_backup_that_may_resume_gives_up_its_file_if_the_disk_fills_during_the_read_back_c41() {
+fn a_backup_that_may_resume_gives_up_its_file_if_the_disk_fills_during_the_read_back_c41b() {
     let mut rig = Rig::new(&[100_000, 10]);
     let mut request = Vec::new();
     let mut output = Vec::new();
@@ -315,7 +315,7 @@ fn a_backup_that_may_resume_gives_up_its_file_if_the_disk_fills_during_the_read_
 
 /// Counterexample: another process fills the disk of an idle node, and one bad sector then loses every key.
 #[test]
-fn the_older_snapshot_stays_on_a_full_disk_until_the_log_takes_blocks_c41() {
+fn the_older_snapshot_stays_on_a_full_disk_until_the_log_takes_blocks_c41b() {
     let mut rig = Rig::new(&[21_000, 20_000]);
     rig.run();
     rig.disk.set_free_space(Some(0));

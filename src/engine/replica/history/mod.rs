@@ -321,7 +321,7 @@ fn compaction_for_memory(is_leader: bool, store: &Store, space: &HistorySpace<'_
 }
 
 /// The compaction that keeps the snapshots within the whole volume of every member, and within the free space of the
-/// disks that a write needs, or 0 (C-41). The history does not yield to other files on a minority of the disks.
+/// disks that a write needs, or 0 (C-41d). The history does not yield to other files on a minority of the disks.
 fn compaction_for_disk(raft: &Raft, store: &Store, space: &HistorySpace<'_>) -> Index {
     if !raft.is_leader() {
         return Index(0);

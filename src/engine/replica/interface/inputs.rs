@@ -228,9 +228,9 @@ pub enum Input {
         number: u64,
         answer: super::BucketAnswer,
     },
-    /// Reports which kinds of writes the free disk space now allows (C-41).
+    /// Reports which kinds of writes the free disk space now allows (C-41e).
     Capacity(Capacity),
-    /// Reports what the replica must do to keep its files within the disk (C-41).
+    /// Reports what the replica must do to keep its files within the disk (C-41b, C-41d).
     SpaceLimits(SpaceLimits),
     /// Reports the [`Published::volumes`](crate::replica::Published::volumes) of the previous process, once after each start.
     VolumesRemembered(Vec<protocol::disk::MemberVolume>),
@@ -268,7 +268,7 @@ pub enum Input {
     },
 }
 
-/// The replica's part of the rule for disk space (C-41).
+/// The replica's part of the rule for disk space (C-41b, C-41d).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SpaceLimits {
     /// The last index of a snapshot that a newer one must replace, or 0 if the first one is due.

@@ -1,4 +1,4 @@
-//! Decides which writes are accepted while disk space or memory is low (C-41). Only the leader checks: an entry in the
+//! Decides which writes are accepted while disk space or memory is low (C-41e). Only the leader checks: an entry in the
 //! log is applied regardless of its effect on the state size.
 //!
 //! With a limit of 700 MiB, all writes are accepted until the keys reach it. The store is then full: it refuses new
@@ -47,7 +47,7 @@ enum Fullness {
     Exhausted,
 }
 
-/// The time that the history gets to yield when the disks become short, before a write is refused (C-41).
+/// The time that the history gets to yield when the disks become short, before a write is refused (C-41d).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum HistoryYield {
     #[default]
@@ -257,8 +257,8 @@ impl OwnCapacity {
         }
     }
 
-    /// Whether a write without capacity waits instead of being refused (C-41). A new leader may yield to voters that
-    /// have yet to report. The history yields to a short disk, but that takes a commit and a new measurement. Both
+    /// Whether a write without capacity waits instead of being refused (C-41d, C-41e). A new leader may yield to voters
+    /// that have yet to report. The history yields to a short disk, but that takes a commit and a new measurement. Both
     /// may fail to help, so the wait is short.
     pub fn awaits_yield(&mut self, now: Time, raft: &Raft, store: &Store) -> bool {
         if raft.awaits_first_replies(now) {
@@ -400,7 +400,7 @@ mod tests {
     }
 
     #[test]
-    fn commands_are_accepted_according_to_their_growth_c41() {
+    fn commands_are_accepted_according_to_their_growth_c41e() {
         let store = store();
         let key = b"here".as_slice();
         let new = b"new".as_slice();
@@ -448,7 +448,7 @@ mod tests {
 
     /// Counterexample: clients go on opening leases on a full disk, until neither a snapshot nor a removal fits.
     #[test]
-    fn a_lease_is_opened_only_within_the_margin_of_a_full_store_c41() {
+    fn a_lease_is_opened_only_within_the_margin_of_a_full_store_c41e() {
         let opens = |(capacity, fullness)| fits(capacity, fullness, &Command::OpenLease { ttl_ms: 1_000 }, &store());
         let limits = [Fullness::Below, Fullness::Full, Fullness::Beyond];
         assert_eq!(limits.map(|fullness| (Capacity::NoGrowth, fullness)).map(opens), [false, true, false]);
@@ -456,7 +456,7 @@ mod tests {
     }
 
     #[test]
-    fn a_program_is_accepted_if_each_instruction_fits_c41() {
+    fn a_program_is_accepted_if_each_instruction_fits_c41e() {
         let table = [
             (Op::Remove, Capacity::None),
             (Op::Test(protocol::program::Test::Exists), Capacity::None),
@@ -503,7 +503,7 @@ mod tests {
 
     /// Earlier versions admitted keys of three quarters of the memory, and their indexes beside that.
     #[test]
-    fn a_store_that_an_earlier_version_has_filled_still_takes_updates_c41() {
+    fn a_store_that_an_earlier_version_has_filled_still_takes_updates_c41e() {
         let limits = MemoryReport { memory: 256, keys: 162, ..MemoryReport::default() };
         let capacities = [200, 210].map(|bytes| Fullness::Below.within(bytes, &limits).capacity());
         assert_eq!(capacities, [Capacity::NoGrowth, Capacity::Removals]);

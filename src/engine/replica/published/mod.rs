@@ -188,7 +188,7 @@ numbers! {
     /// uncommitted bytes (C-26). Without this flag the loops would stop a little later, when they run out of credits.
     paused: bool,
     /// The kinds of writes that the node accepts. Writes are restricted when the node is low on disk space or memory. A
-    /// leader also restricts them when a majority of the nodes is low (C-41).
+    /// leader also restricts them when a majority of the nodes is low (C-41e).
     own_capacity: Capacity,
     /// The writes that the leader accepts, if that is another node.
     leader_capacity: Capacity,
@@ -256,7 +256,7 @@ impl StateSize {
         self.snapshot_bytes.saturating_sub(self.history_bytes)
     }
 
-    /// The bytes of history that may stay if a snapshot is limited to `snapshot_max` (C-41).
+    /// The bytes of history that may stay if a snapshot is limited to `snapshot_max` (C-41d).
     pub fn history_within(&self, snapshot_max: u64) -> u64 {
         snapshot_max.saturating_sub(self.keys_bytes())
     }
@@ -372,7 +372,7 @@ impl Published {
         self.history.compacted()
     }
 
-    /// The volumes of the other members, also of those that are down (C-41). `None` until they include those that the
+    /// The volumes of the other members, also of those that are down (C-41d). `None` until they include those that the
     /// previous process has recorded.
     pub fn volumes(&self) -> Option<Vec<MemberVolume>> {
         self.names().condition.volumes.clone()
@@ -414,7 +414,7 @@ impl Published {
         })
     }
 
-    /// Whether this node lacks committed entries, and has so little disk space that leaders may withhold them (C-41).
+    /// Whether this node lacks committed entries, and has so little disk space that leaders may withhold them (C-41c).
     pub(super) fn awaits_space(&self) -> bool {
         self.lacking_commit().is_some() && raft::lacks_space(self.own_capacity(), self.disk().is_short_of_space)
     }
@@ -478,7 +478,7 @@ impl Published {
         self.needs_snapshot() || self.awaits_space() || self.has_fallen_behind()
     }
 
-    /// Whether the cluster goes on without this node, which can therefore answer no call about the state (C-41).
+    /// Whether the cluster goes on without this node, which can therefore answer no call about the state (C-41f).
     #[inline]
     pub fn is_left_behind(&self) -> bool {
         self.has_fallen_behind() && self.leader().is_some()

@@ -51,7 +51,7 @@ pub enum Lag {
     Replays,
     /// Entries wait for memory, and a majority is better off (C-175).
     Memory,
-    /// The leader sends no entries, because the disk is full (C-41). No linearizable read can complete.
+    /// The leader sends no entries, because the disk is full (C-41c). No linearizable read can complete.
     Space,
 }
 

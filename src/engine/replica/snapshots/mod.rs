@@ -56,7 +56,7 @@ pub struct Snapshots {
     copy: SafetyCopy,
     space: SpaceLimits,
     taking: Option<ActiveSnapshot>,
-    /// This excludes `taking`, because disk space is planned for one snapshot (C-41).
+    /// This excludes `taking`, because disk space is planned for one snapshot (C-41b).
     is_fetching: bool,
     failed_fetches: usize,
     /// The earliest time for the next attempt after a failure.
@@ -148,7 +148,7 @@ impl Snapshots {
         }
     }
 
-    /// Whether a snapshot of `size` should wait for the history to yield (C-41). The history in a snapshot stays
+    /// Whether a snapshot of `size` should wait for the history to yield (C-41d). The history in a snapshot stays
     /// charged until the file is complete, and writes are refused for that long. A compaction may be unable to commit,
     /// or the leader may not need this node's disk, so the wait is short.
     fn awaits_trim(&mut self, now: Time, size: SnapshotSize) -> bool {
@@ -267,7 +267,7 @@ impl Snapshots {
         // The other nodes may commit entries that are not durable here yet. After a power loss the log would restart
         // after a snapshot of those entries, and that one file would be their only local copy (C-5). So wait for the
         // disk, while the log may grow. A disk is always behind during a catch-up, or while its log is slowed down for
-        // this very snapshot (C-41).
+        // this very snapshot (C-41b).
         let may_log_grow = !is_outdated && !threshold.is_far_exceeded_by(self.replay);
         if may_log_grow && raft.durable_index() < self.applied.id.index {
             return false;
@@ -279,7 +279,7 @@ impl Snapshots {
         self.newest.map_or(Index(0), |newest| newest.position.id.index)
     }
 
-    /// Whether the disk needs a newer snapshot (C-41).
+    /// Whether the disk needs a newer snapshot (C-41b).
     fn is_outdated(&self) -> bool {
         self.space.outdated == Some(self.newest_index()) && self.applied.id.index > self.newest_index()
     }
@@ -500,7 +500,7 @@ impl Snapshots {
             Installed::Ignored => {
                 effects.discarded = Some(restored);
                 // The log has just overtaken the fetch, but the file is the newest on disk. Unless it is the newest
-                // here too, the older snapshot cannot yield, and a third one may not fit (C-41).
+                // here too, the older snapshot cannot yield, and a third one may not fit (C-41b).
                 let index = position.id.index;
                 let is_newer = self.newest.is_none_or(|newest| newest.position.id.index < index);
                 if is_newer && index <= raft.applied_index() {

@@ -181,7 +181,8 @@ impl OwnPhase {
         self.prepaid >= 1.0 - self.progress || self.credit >= SNAPSHOTS_PER_SHIFT
     }
 
-    /// Accounts for a snapshot that begins after the last review. `is_for_space` says whether the disk needs it (C-41).
+    /// Accounts for a snapshot that begins after the last review. `is_for_space` says whether the disk needs it
+    /// (C-41b).
     pub(super) fn note_begun(&mut self, is_for_space: bool) {
         let is_shift = std::mem::take(&mut self.is_shift_due) && !is_for_space;
         let early_by = 1.0 - self.progress;

@@ -1,4 +1,4 @@
-//! Estimates the size of a snapshot from the memory of the state, for the rule for disk space (C-41).
+//! Estimates the size of a snapshot from the memory of the state, for the rule for disk space (C-41b).
 //!
 //! A file is smaller than the memory of the keys and the history, except that it repeats the key in each change. Below
 //! feature level 7, it also repeats the values of the existing keys.

@@ -264,7 +264,7 @@ fn a_larger_leader_keeps_the_keys_within_a_small_member_c98() {
 }
 
 #[test]
-fn heartbeats_go_on_when_the_memory_of_a_smaller_follower_is_full_c41() {
+fn heartbeats_go_on_when_the_memory_of_a_smaller_follower_is_full_c41e() {
     let default = 3 * MIB;
     for state_bytes_max in [default, 2 * MIB] {
         let mut rig = cluster(&[64 * MIB, 64 * MIB, 4 * MIB]);
@@ -289,7 +289,7 @@ fn the_window_of_a_slow_follower_shrinks_with_the_memory_limit_c94() {
 }
 
 #[test]
-fn heartbeats_go_on_when_the_leader_is_full_and_a_minority_has_a_lower_limit_c41() {
+fn heartbeats_go_on_when_the_leader_is_full_and_a_minority_has_a_lower_limit_c41e() {
     let mut rig = cluster(&[4 * MIB, 64 * MIB, 64 * MIB]);
     rig.replicas[2].set_state_bytes_max(2 * MIB);
     rig.fill(5_000);
@@ -311,7 +311,7 @@ fn a_follower_leaves_it_to_the_leader_to_keep_within_its_memory_c98() {
 /// Otherwise the leader would refuse a write that follows a large removal, until the followers have applied the
 /// removal.
 #[test]
-fn a_follower_leaves_a_size_limit_that_all_share_to_the_leader_c41() {
+fn a_follower_leaves_a_size_limit_that_all_share_to_the_leader_c41e() {
     let mut rig = cluster(&[64 * MIB; 3]);
     rig.replicas.iter_mut().for_each(|replica| replica.set_state_bytes_max(MIB));
     let term = rig.replicas[0].local.published.term();
@@ -319,7 +319,7 @@ fn a_follower_leaves_a_size_limit_that_all_share_to_the_leader_c41() {
     rig.run_for(10_000);
     assert_eq!((rig.replicas[0].local.published.term(), rig.put(u32::MAX, 10_000)), (term, NO_SPACE));
     let reported = |rig: &Rig| rig.replicas[1].raft().map(|raft| raft.capacity());
-    assert_eq!(reported(&rig), Some(Capacity::Enough), "C-41");
+    assert_eq!(reported(&rig), Some(Capacity::Enough), "C-41e");
     assert_eq!(
         rig.replicas[1].local.published.own_capacity(),
         Capacity::NoGrowth,
@@ -467,7 +467,7 @@ fn a_node_whose_keys_do_not_fit_names_what_it_needs_c99() {
 }
 
 #[test]
-fn a_full_store_stays_within_a_thirty_second_above_its_limit_c41() {
+fn a_full_store_stays_within_a_thirty_second_above_its_limit_c41e() {
     let mut rig = cluster(&[64 * MIB]);
     rig.replicas[0].set_state_bytes_max(MIB);
     let keys = rig.fill(5_000);
@@ -477,7 +477,7 @@ fn a_full_store_stays_within_a_thirty_second_above_its_limit_c41() {
         let steps = [Operation::Remove { key: &number }, Operation::Update { key: &number, value: &[7; 9_900] }];
         rig.execute(&Command::Transaction(transaction(steps.map(Step::change)).transaction()));
     }
-    assert!(rig.replicas[0].local.store.memory().keys <= MIB + MIB / 32 + 10_000, "C-41");
+    assert!(rig.replicas[0].local.store.memory().keys <= MIB + MIB / 32 + 10_000, "C-41e");
     assert_eq!([6_001, 6_000].map(|bytes| is_done(rig.put(0, bytes))), [false, true]);
     let with_ttl = Step::new(Action::Keep { key: &[0; 4] }).with_ttl(Ttl::For(1_000));
     assert_eq!(rig.execute(&Command::Transaction(transaction([with_ttl]).transaction())), NO_SPACE);
@@ -489,14 +489,14 @@ fn a_full_store_stays_within_a_thirty_second_above_its_limit_c41() {
 /// The raft thread was stalled between its timers and its effects, so it has not read its followers' replies for an
 /// election timeout.
 #[test]
-fn a_leader_that_is_cut_off_reports_no_lack_of_space_c41() {
+fn a_leader_that_is_cut_off_reports_no_lack_of_space_c41e() {
     let mut rig = cluster(&[64 * MIB; 3]);
     rig.cut.extend([1, 2]);
     rig.now += Span::secs(2);
     rig.settle();
     rig.send(1, &Command::Remove { key: b"k" });
     rig.settle();
-    assert!(rig.leads(0) && rig.results().is_empty(), "C-41");
+    assert!(rig.leads(0) && rig.results().is_empty(), "C-41e");
 }
 
 #[test]
@@ -569,7 +569,7 @@ fn the_parts_add_up_to_a_process_that_is_smaller_than_its_charges_c185() {
 }
 
 #[test]
-fn only_a_limit_that_was_set_by_hand_is_named_as_the_reason_c41() {
+fn only_a_limit_that_was_set_by_hand_is_named_as_the_reason_c41e() {
     for (limit, reason) in [(MIB / 2, "has reached state-bytes-max"), (MIB / 4 * 3, "fill the memory")] {
         let mut rig = cluster(&[MIB]);
         rig.replicas[0].set_state_bytes_max(limit);
@@ -581,7 +581,7 @@ fn only_a_limit_that_was_set_by_hand_is_named_as_the_reason_c41() {
 }
 
 #[test]
-fn sessions_do_not_take_a_full_store_over_its_memory_c41() {
+fn sessions_do_not_take_a_full_store_over_its_memory_c41e() {
     let mut rig = cluster(&[MIB]);
     rig.fill(5_000);
     let opened = (0..5_000).take_while(|_| is_done(rig.execute(&Command::OpenSession))).count();

@@ -153,7 +153,7 @@ fn a_snapshot_waits_for_the_own_log_c05() {
 
 /// Counterexample: a follower catches up, so its disk is always behind. Its log fills the volume before any snapshot.
 #[test]
-fn a_snapshot_that_the_disk_needs_does_not_wait_for_the_own_log_c41() {
+fn a_snapshot_that_the_disk_needs_does_not_wait_for_the_own_log_c41b() {
     let mut rig = led_with(3, u64::MAX);
     rig.disk_held.insert(0);
     rig.write(0, 1, TIMEOUT);
@@ -236,7 +236,7 @@ fn snapshot_requests_report_failures_and_timeouts() {
 }
 
 #[test]
-fn a_failed_snapshot_is_retried_soon_after_space_is_back_c41() {
+fn a_failed_snapshot_is_retried_soon_after_space_is_back_c41b() {
     use protocol::message::Capacity;
 
     let mut rig = led_with(1, u64::MAX);
@@ -257,7 +257,7 @@ fn a_failed_snapshot_is_retried_soon_after_space_is_back_c41() {
 
 /// Counterexample: the space comes back without a change of capacity, and the log crawls for the whole pause.
 #[test]
-fn the_first_failure_of_a_snapshot_that_the_disk_needs_is_retried_soon_c41() {
+fn the_first_failure_of_a_snapshot_that_the_disk_needs_is_retried_soon_c41b() {
     let mut rig = led_with(1, u64::MAX);
     rig.write(0, 1, TIMEOUT);
     rig.settle();
@@ -407,7 +407,7 @@ fn with_an_overtaken_snapshot() -> (Rig, SnapshotFile) {
 }
 
 #[test]
-fn a_fetched_snapshot_that_the_log_has_overtaken_becomes_the_newest_c41() {
+fn a_fetched_snapshot_that_the_log_has_overtaken_becomes_the_newest_c41b() {
     let (mut rig, fetched) = with_an_overtaken_snapshot();
     rig.ask_snapshot(2, 50);
     assert_eq!(rig.take_done(), [answer(50, Ok(fetched))]);
@@ -418,7 +418,7 @@ fn a_fetched_snapshot_that_the_log_has_overtaken_becomes_the_newest_c41() {
 }
 
 #[test]
-fn an_overtaken_snapshot_that_is_damaged_is_not_offered_c41() {
+fn an_overtaken_snapshot_that_is_damaged_is_not_offered_c41b() {
     let (mut rig, fetched) = with_an_overtaken_snapshot();
     let damage = Input::SnapshotDamaged { last: fetched.position.id.index, why: "a checksum".to_owned() };
     rig.replicas[2].step(rig.now, damage);
@@ -428,7 +428,7 @@ fn an_overtaken_snapshot_that_is_damaged_is_not_offered_c41() {
 
 /// Otherwise an idle node would keep those entries for ever, however many they are.
 #[test]
-fn the_entries_that_overtook_a_fetch_count_towards_the_next_snapshot_c41() {
+fn the_entries_that_overtook_a_fetch_count_towards_the_next_snapshot_c41b() {
     let mut rig = led_with(3, 3_000);
     rig.write(0, 1, TIMEOUT);
     rig.settle();
@@ -446,7 +446,7 @@ fn the_entries_that_overtook_a_fetch_count_towards_the_next_snapshot_c41() {
 
 /// The file is on the disk already, so an own snapshot would be a third one.
 #[test]
-fn a_fetched_snapshot_is_the_newest_before_its_committed_entries_are_applied_c41() {
+fn a_fetched_snapshot_is_the_newest_before_its_committed_entries_are_applied_c41b() {
     let mut rig = Rig::unformed_with(3, |settings| settings.tuning.commit_notice = TIMEOUT);
     rig.lead();
     rig.write(0, 1, TIMEOUT);
@@ -519,7 +519,7 @@ fn next_fetch(rig: &mut Rig) -> Option<(usize, FetchSnapshot)> {
 
 /// The disk has space for only one unfinished snapshot.
 #[test]
-fn a_node_takes_no_snapshot_while_it_fetches_one_c41() {
+fn a_node_takes_no_snapshot_while_it_fetches_one_c41b() {
     for end in [Input::SnapshotFetched(Err("the disk is full".to_owned())), Input::FetchOvertaken] {
         let mut rig = with_a_follower_far_behind();
         next_fetch(&mut rig).expect("it is behind");
@@ -535,7 +535,7 @@ fn a_node_takes_no_snapshot_while_it_fetches_one_c41() {
 
 /// The own snapshot may be what frees the space for the fetch, so the retries of a fetch must not end it.
 #[test]
-fn a_fetch_waits_for_the_snapshot_in_progress_c41() {
+fn a_fetch_waits_for_the_snapshot_in_progress_c41b() {
     let mut rig = with_a_follower_far_behind();
     rig.ask_snapshot(2, 50);
     let take = rig.only_take();

@@ -197,7 +197,7 @@ fn a_disk_counts_as_hung_until_a_sync_is_faster_c175() {
 
 /// Writes that only node 2 can store would use up its reserve, and no removal could be committed afterwards.
 #[test]
-fn the_free_space_of_a_hung_disk_admits_no_write_c41() {
+fn the_free_space_of_a_hung_disk_admits_no_write_c41e() {
     let mut rig = Rig::led(3);
     let capacity_after = |rig: &mut Rig, ms| {
         rig.pass_ms(ms);
@@ -351,7 +351,7 @@ fn a_follower_that_waits_for_memory_is_reported_and_never_made_the_leader_c175()
 }
 
 #[test]
-fn a_leader_that_is_short_of_space_does_not_count_on_itself_c41() {
+fn a_leader_that_is_short_of_space_does_not_count_on_itself_c41e() {
     let mut rig = Rig::led(3);
     rig.inject(0, Fault::Short(Capacity::NoGrowth));
     assert_eq!(rig.rehearse_removal(1), Err(NotChanged::NoQuorum));
@@ -363,7 +363,7 @@ fn a_leader_that_is_short_of_space_does_not_count_on_itself_c41() {
 
 /// Counterexample: a follower with space passes `/health` and lists no alarm, although all its writes are refused.
 #[test]
-fn a_follower_knows_which_writes_its_leader_refuses_c41() {
+fn a_follower_knows_which_writes_its_leader_refuses_c41e() {
     let mut rig = Rig::led(3);
     for capacity in [Capacity::NoGrowth, Capacity::None, Capacity::Enough] {
         [0, 1].into_iter().for_each(|node| rig.replicas[node].step(rig.now, Input::Capacity(capacity)));
@@ -375,7 +375,7 @@ fn a_follower_knows_which_writes_its_leader_refuses_c41() {
 
 /// Counterexample: the alarm names the leader, and the operator finds its disk half empty.
 #[test]
-fn the_alarm_names_the_members_whose_disks_are_short_c41() {
+fn the_alarm_names_the_members_whose_disks_are_short_c41e() {
     let mut rig = Rig::led(3);
     rig.inject(1, Fault::Short(Capacity::NoGrowth));
     assert_eq!(rig.replicas[0].local.published.alarmed(NodeId(0)), [], "all writes succeed");
@@ -384,7 +384,7 @@ fn the_alarm_names_the_members_whose_disks_are_short_c41() {
 }
 
 #[test]
-fn a_follower_whose_disk_keeps_entries_from_it_is_left_behind_until_it_recovers_c41() {
+fn a_follower_whose_disk_keeps_entries_from_it_is_left_behind_until_it_recovers_c41f() {
     for fault in [Fault::Short(Capacity::None), Fault::Disk { held_ms: SYNC_HUNG_MS }] {
         let mut rig = Rig::unformed_with(3, |settings| settings.tuning.inflight_bytes_max = 4_000);
         rig.lead();

@@ -1,4 +1,4 @@
-//! Runs the rule for disk space on the bulk worker thread, and reports its results to the operator (C-41).
+//! Runs the rule for disk space on the bulk worker thread, and reports its results to the operator (C-41c).
 
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Keeps the standby files ready for a start on a full disk (C-41).
+//! Keeps the standby files ready for a start on a full disk (C-41a).
 
 use base::caution;
 use base::cautions::{self, Caution};
@@ -63,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_check_after_a_failed_one_is_delayed_c41() {
+    fn only_the_check_after_a_failed_one_is_delayed_c41a() {
         let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join("reserve-starts-1");
         let disk = Disk::real();

@@ -242,7 +242,7 @@ fn state(store: &Store) -> Vec<(Vec<u8>, Vec<u8>)> {
 }
 
 #[test]
-fn a_fetch_ends_once_its_entries_are_applied_c41() {
+fn a_fetch_ends_once_its_entries_are_applied_c41b() {
     let mut rig = Rig::new();
     let offer = rig.offer();
     assert!(rig.fetch(&offer, 1).is_none(), "it has only begun");
@@ -266,7 +266,7 @@ fn a_snapshot_arrives_whole_and_becomes_the_same_state() {
 
 /// The node has a snapshot of its whole state now, so it does not retry its own.
 #[test]
-fn a_fetched_snapshot_ends_the_report_of_a_failed_own_one_c41() {
+fn a_fetched_snapshot_ends_the_report_of_a_failed_own_one_c41b() {
     let mut rig = Rig::new();
     let background = Background::default();
     record_results(&background, &[Input::SnapshotTaken(Err(NotTaken::NoSpace("the disk is full".to_owned())))]);

@@ -88,7 +88,7 @@ pub(in crate::runtime) fn open(config: &mut Config) -> Result<Opened, StartError
         exit_code: exit::IO,
         text: format!("cannot open the reserve files in {}: {error}", dir.display()),
     })?;
-    // A full disk must not keep the node from storing its markers and its record (C-41).
+    // A full disk must not keep the node from storing its markers and its record (C-41a).
     let disk = space.for_log();
     let directory = DataDirectory::new(&disk, dir);
     let mut former = directory.finish_setting_aside()?;

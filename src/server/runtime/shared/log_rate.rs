@@ -1,4 +1,4 @@
-//! Keeps the log out of the space that the next snapshot needs (C-41).
+//! Keeps the log out of the space that the next snapshot needs (C-41c).
 //!
 //! The log is slowed down while it would run out of space before the snapshot that is due is complete. And each check
 //! of the disk grants it only a part of the space that it has found, so a late check stops the log.
@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_commit_pauses_for_what_it_has_written_beyond_the_limit_c41() {
+    fn a_commit_pauses_for_what_it_has_written_beyond_the_limit_c41c() {
         let rate = LogRate::new(Span::millis(5_000));
         let pauses_ms =
             || [1_000, 50_000, 16_000_000].map(|bytes| rate.pause_after(bytes, Span::millis(2)).as_millis());
@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn the_log_waits_for_a_check_before_it_takes_the_space_of_the_next_snapshot_c41() {
+    fn the_log_waits_for_a_check_before_it_takes_the_space_of_the_next_snapshot_c41c() {
         let rate = LogRate::new(Span::millis(5_000));
         let before_check = rate.appended();
         rate.count(100 << 20);
@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn no_pause_comes_near_a_short_election_timeout_c41() {
+    fn no_pause_comes_near_a_short_election_timeout_c41c() {
         let rate = LogRate::new(Span::millis(150));
         rate.limit(Some(1_000_000));
         assert_eq!(rate.pause_after(4_000_000, Span::ZERO), Span::millis(30));

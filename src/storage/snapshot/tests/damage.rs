@@ -181,7 +181,7 @@ fn read_back(snapshots: &mut Snapshots, summary: &Summary) -> Result<Progress<()
 }
 
 #[test]
-fn other_snapshots_are_removed_only_for_one_that_was_read_back_c41() {
+fn other_snapshots_are_removed_only_for_one_that_was_read_back_c41b() {
     let (rig, [first, second], _) = two();
     let mut snapshots = rig.open().expect("good");
     assert_eq!(read_back(&mut snapshots, &first).expect("intact"), Progress::Abandoned, "it is not the newest");
@@ -199,7 +199,7 @@ fn other_snapshots_are_removed_only_for_one_that_was_read_back_c41() {
 }
 
 #[test]
-fn a_snapshot_that_an_operator_has_removed_blocks_no_removal_c41() {
+fn a_snapshot_that_an_operator_has_removed_blocks_no_removal_c41b() {
     for is_suspect in [false, true] {
         for reads_back in [false, true] {
             let (rig, [first, second], _) = two();

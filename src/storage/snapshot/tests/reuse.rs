@@ -1,4 +1,4 @@
-//! Snapshots that are written over the blocks of an older one (C-41).
+//! Snapshots that are written over the blocks of an older one (C-41b).
 
 use base::disk::DiskReserve;
 
@@ -25,7 +25,7 @@ fn assert_loads(rig: &mut Rig, snapshots: &mut Snapshots, summary: Summary) {
 }
 
 #[test]
-fn snapshots_go_on_while_another_process_takes_every_free_block_c41() {
+fn snapshots_go_on_while_another_process_takes_every_free_block_c41b() {
     let mut rig = Rig::new();
     let (mut snapshots, _) = open(&Disk::virtual_(rig.disk.clone()), dir());
     let mut newest = take_two(&mut rig, &mut snapshots);
@@ -46,7 +46,7 @@ fn snapshots_go_on_while_another_process_takes_every_free_block_c41() {
 
 /// The snapshots are smaller and larger than the file that they are written over.
 #[test]
-fn snapshots_are_written_over_older_ones_on_this_machine_c41() {
+fn snapshots_are_written_over_older_ones_on_this_machine_c41b() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut rig = Rig::new();
     let (mut snapshots, reserve) = open(&Disk::real(), directory.path());
@@ -76,7 +76,7 @@ fn without_direct_io_a_snapshot_is_written_through_the_cache() {
 }
 
 #[test]
-fn a_snapshot_that_is_being_sent_is_not_written_over_c41() {
+fn a_snapshot_that_is_being_sent_is_not_written_over_c41b() {
     let mut rig = Rig::new();
     let (mut snapshots, reserve) = open(&Disk::virtual_(rig.disk.clone()), dir());
     let newest = take_two(&mut rig, &mut snapshots);
@@ -88,7 +88,7 @@ fn a_snapshot_that_is_being_sent_is_not_written_over_c41() {
 
 /// A copy-on-write file system does this.
 #[test]
-fn a_refused_overwrite_frees_the_old_blocks_and_is_repeated_c41() {
+fn a_refused_overwrite_frees_the_old_blocks_and_is_repeated_c41b() {
     let mut rig = Rig::new();
     let (mut snapshots, _) = open(&Disk::virtual_(rig.disk.clone()), dir());
     let newest = take_two(&mut rig, &mut snapshots);
@@ -100,7 +100,7 @@ fn a_refused_overwrite_frees_the_old_blocks_and_is_repeated_c41() {
 }
 
 #[test]
-fn after_a_power_cut_no_snapshot_shares_its_blocks_with_the_reserve_c41() {
+fn after_a_power_cut_no_snapshot_shares_its_blocks_with_the_reserve_c41b() {
     for operation in 1.. {
         let mut rig = Rig::new();
         let (mut snapshots, _) = open(&Disk::virtual_(rig.disk.clone()), dir());

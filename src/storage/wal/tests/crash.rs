@@ -228,7 +228,7 @@ fn a_full_disk_loses_no_acknowledged_entry_t99() {
 
 /// At any amount of free space, a call that failed on a full disk succeeds when retried with more space, and no entry is lost or duplicated.
 #[test]
-fn each_call_that_found_no_space_is_made_again_c41() {
+fn each_call_that_found_no_space_is_made_again_c41a() {
     let mut refused = [0; 3];
     for free in (0..4 * SEGMENT).step_by(1_500) {
         let mut rig = Rig::on(VirtualDisk::new());
@@ -258,7 +258,7 @@ fn each_call_that_found_no_space_is_made_again_c41() {
 /// the same name. If the log listed that file as two segments, compaction would delete it as the older segment, and all entries after the
 /// snapshot would be lost.
 #[test]
-fn a_first_segment_that_is_made_again_is_the_only_one_c41() {
+fn a_first_segment_that_is_made_again_is_the_only_one_c41a() {
     for nth in 1.. {
         let mut rig = Rig::on(VirtualDisk::new());
         rig.open().unwrap();
@@ -282,7 +282,7 @@ fn a_first_segment_that_is_made_again_is_the_only_one_c41() {
 /// If a full disk is reported only by the sync, the written data is already lost. That is fatal for the log (C-6), but harmless for a segment
 /// that is still being prepared.
 #[test]
-fn a_sync_that_finds_no_space_is_a_failed_sync_c41() {
+fn a_sync_that_finds_no_space_is_a_failed_sync_c41a() {
     let mut rig = Rig::new();
     rig.append(1, b"before");
     rig.disk.fail_sync_full(1);

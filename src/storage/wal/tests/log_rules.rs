@@ -99,7 +99,7 @@ fn starved() -> Rig {
 
 /// Counterexample: root has filled an ext4, so the blocks that the reserve releases are not given back.
 #[test]
-fn starts_need_no_free_block_c41() {
+fn starts_need_no_free_block_c41a() {
     let mut rig = starved();
     for term in 2..=25 {
         rig.reopen();
@@ -115,7 +115,7 @@ fn starts_need_no_free_block_c41() {
 /// Counterexample: a start is killed after the exchange, the next one writes over the former segment, and a power cut
 /// gives that file its old name back.
 #[test]
-fn a_kill_and_a_power_cut_lose_nothing_that_a_standby_has_held_c41() {
+fn a_kill_and_a_power_cut_lose_nothing_that_a_standby_has_held_c41a() {
     let mut original = starved();
     original.reopen();
     original.append(2, b"x");

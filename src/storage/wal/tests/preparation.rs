@@ -10,7 +10,7 @@ fn segment(rig: &Rig, sequence: u64) -> disk::File {
 
 /// Counterexample: the disk fills up in the middle of a step, and the writer then uses the partly filled segment.
 #[test]
-fn a_segment_that_a_full_disk_has_cut_short_opens_again_c41() {
+fn a_segment_that_a_full_disk_has_cut_short_opens_again_c41a() {
     for group_bytes in [100, 100_000] {
         let mut rig = Rig::with_segments_of(4 * MIB);
         (0..9).for_each(|_| rig.append(1, &vec![7; group_bytes]));

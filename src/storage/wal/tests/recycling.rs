@@ -113,7 +113,7 @@ fn a_file_that_a_reader_still_maps_is_not_reused_c2() {
 }
 
 #[test]
-fn spare_files_survive_a_restart_and_go_when_space_is_short_c41() {
+fn spare_files_survive_a_restart_and_go_when_space_is_short_c41b() {
     let mut rig = Rig::after_cycles(2);
     let spares = rig.retire_all();
     rig.disk.set_free_space(Some(0));

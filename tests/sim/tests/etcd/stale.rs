@@ -163,7 +163,7 @@ fn with_full_follower() -> MemoryCluster {
 }
 
 #[test]
-fn redis_clients_are_kept_from_a_follower_that_is_left_behind_c41() {
+fn redis_clients_are_kept_from_a_follower_that_is_left_behind_c41f() {
     let mut cluster = with_full_follower();
     let socket = cluster.connect(2, Protocol::Redis(Mode::Cluster));
     let slots = ask(&mut cluster, socket, "CLUSTER SLOTS");
@@ -176,7 +176,7 @@ fn redis_clients_are_kept_from_a_follower_that_is_left_behind_c41() {
 }
 
 #[test]
-fn the_alarm_names_the_members_whose_disks_are_short_c41() {
+fn the_alarm_names_the_members_whose_disks_are_short_c41e() {
     let mut client = Player::new(Raftkv::at(2, with_full_follower()));
     assert!(!client.play("Maintenance/Alarm")[0].contains("NOSPACE"), "a majority has space");
     let cluster = &mut client.server.cluster;
@@ -188,7 +188,7 @@ fn the_alarm_names_the_members_whose_disks_are_short_c41() {
 
 /// Counterexample: space is freed after the other nodes were lost, and the backup lacks hours of writes.
 #[test]
-fn a_survivor_that_has_fallen_behind_gives_no_backup_c41() {
+fn a_survivor_that_has_fallen_behind_gives_no_backup_c41f() {
     let mut cluster = with_full_follower();
     cluster.nodes[1].is_cut_off = true;
     cluster.nodes[1].replica.step(cluster.now, Input::Capacity(Capacity::Enough));

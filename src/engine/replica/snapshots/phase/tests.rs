@@ -194,7 +194,7 @@ fn frequent_requests_cost_at_most_a_tenth_more_snapshots_c275() {
 }
 
 #[test]
-fn voters_shift_only_once_while_the_disk_sets_the_period_c41() {
+fn voters_shift_only_once_while_the_disk_sets_the_period_c41b() {
     let mut cluster = Cluster { for_space: 900, ..Cluster::new(3, 1_000) };
     cluster.laps(3);
     cluster.laps(40);

@@ -1,4 +1,4 @@
-//! Nodes with little disk space: what yields, what waits, and what is refused (C-41).
+//! Nodes with little disk space: what yields, what waits, and what is refused (C-41d, C-41e).
 
 use protocol::disk::MemberVolume;
 
@@ -6,7 +6,7 @@ use super::*;
 
 /// No follower restricts writes yet: the history must yield before any write is refused.
 #[test]
-fn the_history_yields_to_the_disks_that_a_write_needs_c41() {
+fn the_history_yields_to_the_disks_that_a_write_needs_c41d() {
     let history_with = |limits: [Option<u64>; 3], is_last_down: bool| {
         let mut rig = cluster(&[8 * MIB; 3]);
         for (replica, snapshot_bytes_max_now) in rig.replicas.iter_mut().zip(limits) {
@@ -36,7 +36,7 @@ fn the_history_yields_to_the_disks_that_a_write_needs_c41() {
 
 /// Counterexample: waiting writes take every place that a commit frees, and the history grows until they are refused.
 #[test]
-fn a_compaction_passes_the_writes_that_wait_c41() {
+fn a_compaction_passes_the_writes_that_wait_c41d() {
     let mut rig = cluster(&[8 * MIB; 3]);
     (0..100).for_each(|_| assert!(is_done(rig.put(0, 10_000))));
     rig.run_for(2 * crate::limits::HISTORY_TRIM_MS);
@@ -54,7 +54,7 @@ fn a_compaction_passes_the_writes_that_wait_c41() {
 /// Counterexample: the keys leave little memory or disk space for history. Once they are removed by mistake, they count
 /// both as keys and as history, so the history is compacted, and the removal cannot be undone.
 #[test]
-fn a_removal_whose_history_fits_is_kept_c41_c98() {
+fn a_removal_whose_history_fits_is_kept_c41d_c98() {
     for (keys, snapshot_bytes_max_now) in [(450, None), (100, Some(MIB / 4 * 5))] {
         let mut rig = cluster(&[8 * MIB; 3]);
         for replica in &mut rig.replicas {
@@ -72,7 +72,7 @@ fn a_removal_whose_history_fits_is_kept_c41_c98() {
 /// Once the history has outgrown a voter's disk, that voter can take no snapshot, and no write commits after the next
 /// failure. Not even a compaction does.
 #[test]
-fn the_history_fits_the_whole_volume_of_every_member_c41() {
+fn the_history_fits_the_whole_volume_of_every_member_c41d() {
     let state_with = |snapshot_bytes_max: Option<u64>, is_down: bool| {
         let mut rig = cluster(&[8 * MIB; 3]);
         rig.replicas[2].step(rig.now, Input::SpaceLimits(SpaceLimits { snapshot_bytes_max, ..SpaceLimits::default() }));
@@ -99,7 +99,7 @@ fn the_history_fits_the_whole_volume_of_every_member_c41() {
 
 /// A snapshot repeats the key in each change, which the memory does not. No snapshot has shown that yet.
 #[test]
-fn a_history_of_long_keys_fits_the_volume_c41() {
+fn a_history_of_long_keys_fits_the_volume_c41d() {
     let key = [7; 2_000];
     let snapshot_max = 500_000;
     for is_removed in [false, true] {
@@ -119,7 +119,7 @@ fn a_history_of_long_keys_fits_the_volume_c41() {
 
 /// The older changes are large in a file and small in memory, and the newer ones are as large in both.
 #[test]
-fn a_history_of_long_keys_and_of_values_is_cut_only_as_far_as_the_volume_demands_c41() {
+fn a_history_of_long_keys_and_of_values_is_cut_only_as_far_as_the_volume_demands_c41d() {
     let mut rig = cluster(&[8 * MIB; 3]);
     (0..1_024).for_each(|_| assert!(is_done(rig.execute(&Command::Update { key: &[7; 2_000], value: b"" }))));
     (0..30).for_each(|_| assert!(is_done(rig.put(0, 10_000))));
@@ -132,7 +132,7 @@ fn a_history_of_long_keys_and_of_values_is_cut_only_as_far_as_the_volume_demands
 
 /// Counterexample: another process takes the free space, and writes are refused until the compaction has committed.
 #[test]
-fn a_write_waits_briefly_for_the_history_to_yield_c41() {
+fn a_write_waits_briefly_for_the_history_to_yield_c41d() {
     let mut rig = cluster(&[8 * MIB; 3]);
     let set_capacity = |rig: &mut Rig, capacity| {
         rig.replicas.iter_mut().for_each(|replica| replica.step(rig.now, Input::Capacity(capacity)));
@@ -157,7 +157,7 @@ fn a_write_waits_briefly_for_the_history_to_yield_c41() {
 
 /// Counterexample: another process takes the free space, and writes are refused while the whole history is written.
 #[test]
-fn a_snapshot_that_the_disk_needs_waits_briefly_for_the_history_to_yield_c41() {
+fn a_snapshot_that_the_disk_needs_waits_briefly_for_the_history_to_yield_c41d() {
     // The leader compacts for its own disk, and not for that of one follower.
     for (node, yields) in [(0, true), (2, false)] {
         let mut rig = cluster(&[8 * MIB; 3]);
@@ -177,7 +177,7 @@ fn volume_of(node: u32, snapshot_max: u64) -> MemberVolume {
 }
 
 #[test]
-fn the_history_fits_a_volume_that_was_reported_before_a_restart_c41() {
+fn the_history_fits_a_volume_that_was_reported_before_a_restart_c41d() {
     let mut rig = cluster(&[8 * MIB; 3]);
     let volume = volume_of(2, 250_000);
     rig.cut.insert(2);
@@ -191,7 +191,7 @@ fn the_history_fits_a_volume_that_was_reported_before_a_restart_c41() {
 
 /// Counterexample: the leader has joined later, or was down when the member moved to another volume.
 #[test]
-fn the_history_fits_the_newest_figure_of_a_volume_that_only_a_follower_knows_c41() {
+fn the_history_fits_the_newest_figure_of_a_volume_that_only_a_follower_knows_c41d() {
     let volume = volume_of(2, 250_000);
     let earlier = |snapshot_max| Some(MemberVolume { starts: 1, snapshot_max, ..volume });
     let of_former_disk = Some(MemberVolume { incarnation: Incarnation(9), starts: 9, ..volume_of(2, 100 * MIB) });
@@ -211,7 +211,7 @@ fn the_history_fits_the_newest_figure_of_a_volume_that_only_a_follower_knows_c41
 }
 
 #[test]
-fn an_outdated_volume_is_corrected_even_if_the_new_one_is_not_the_smallest_c41() {
+fn an_outdated_volume_is_corrected_even_if_the_new_one_is_not_the_smallest_c41d() {
     let mut rig = cluster(&[8 * MIB; 3]);
     let enlarged = volume_of(2, 100 * MIB);
     let outdated = MemberVolume { starts: 1, snapshot_max: 250_000, ..enlarged };
@@ -231,7 +231,7 @@ fn an_outdated_volume_is_corrected_even_if_the_new_one_is_not_the_smallest_c41()
 
 /// Counterexample: this node's volume is enlarged, or a peak of keys passes, while the member is down.
 #[test]
-fn the_volumes_to_record_include_those_that_limit_nothing_now_c41() {
+fn the_volumes_to_record_include_those_that_limit_nothing_now_c41d() {
     let mut rig = cluster(&[8 * MIB; 3]);
     let too_small_for_keys = volume_of(1, 1);
     let larger_than_own = volume_of(2, 2 * MIB);
@@ -247,7 +247,7 @@ fn the_volumes_to_record_include_those_that_limit_nothing_now_c41() {
 
 /// The member has moved to another volume, which has no size or is used by an older version.
 #[test]
-fn the_volume_of_a_connected_member_that_reports_none_is_forgotten_c41() {
+fn the_volume_of_a_connected_member_that_reports_none_is_forgotten_c41d() {
     let mut rig = cluster(&[8 * MIB; 3]);
     let volume = volume_of(2, 250_000);
     rig.replicas[0].step(rig.now, Input::VolumesRemembered(vec![volume]));
@@ -264,7 +264,7 @@ fn the_volume_of_a_connected_member_that_reports_none_is_forgotten_c41() {
 
 /// Counterexample: clients read in transactions on a full disk, until the next snapshot cannot hold their results.
 #[test]
-fn results_do_not_take_the_space_of_a_short_disk_c41() {
+fn results_do_not_take_the_space_of_a_short_disk_c41e() {
     let mut rig = cluster(&[1_024 * MIB]);
     assert!(is_done(rig.execute(&Command::Update { key: b"key", value: &[7; 12_000] })));
     rig.replicas[0].step(rig.now, Input::Capacity(Capacity::NoGrowth));
@@ -283,7 +283,7 @@ fn results_do_not_take_the_space_of_a_short_disk_c41() {
 
 /// Counterexample: another process fills only the leader's disk, and all clients are told that the cluster is full.
 #[test]
-fn a_leader_that_alone_lacks_space_refuses_no_write_c41() {
+fn a_leader_that_alone_lacks_space_refuses_no_write_c41e() {
     for capacity in [Capacity::NoGrowth, Capacity::Removals, Capacity::None] {
         let mut rig = Rig::led(3);
         rig.run_for(200);
@@ -307,7 +307,7 @@ fn a_leader_that_alone_lacks_space_refuses_no_write_c41() {
 }
 
 #[test]
-fn a_full_leader_refuses_no_write_before_its_voters_have_reported_c41() {
+fn a_full_leader_refuses_no_write_before_its_voters_have_reported_c41e() {
     let (mut rig, mut effects) = (Rig::formed(3), Effects::default());
     for node in (0..3).cycle() {
         if rig.leads(0) {
