@@ -258,6 +258,11 @@ pub const ADMISSION_MS: u64 = 60_000;
 
 /// A sync of the log is overdue after this many milliseconds (C-175). etcd warns of a sync after the same time.
 pub const SYNC_OVERDUE_MS: u64 = 1_000;
+/// A sync hangs after this many milliseconds. A write that needs it has then outlasted the timeout of `etcdctl`.
+pub const SYNC_HUNG_MS: u64 = 5_000;
+/// A sync, or the pause of a follower, is slow from this many milliseconds on. That is well above the syncs of a
+/// rotating disk, and above one retransmission by TCP.
+pub const SLOW_MS: u64 = 250;
 /// An idle node whose last sync was slow probes its disk after this many milliseconds, to see it recover (C-175).
 pub const SLOW_DISK_PROBE_MS: u64 = 5_000;
 /// The same for a sound disk, while the health of any member is polled.

@@ -1,14 +1,14 @@
-//! Elections: PreVote, votes, timers, and the early election after a lost connection to the leader (C-15). Paper section 5.2, thesis 9.6.
+//! Elections (paper section 5.2, thesis 9.6): the timers, a candidate's campaign, and a leader's loss of its majority.
+//! A node also campaigns early when its connection to the leader closes (C-15). `votes.rs` has the voter's side.
 
 use base::time::{Span, Time};
 use protocol::format::HardState;
 use protocol::message::{Capacity, Message};
-use protocol::{EntryId, Index, NodeId, Round, Term};
+use protocol::{Index, NodeId, Round, Term};
 
-use super::backoff::Backoff;
-use super::progress::Progress;
-use super::slow_leader::Departures;
-use super::{Campaign, Follower, Leader, Raft, Role, quorum};
+use crate::liveness::backoff::Backoff;
+use crate::safety::{pair, rollbacks, short_copy};
+use crate::{Answer, Campaign, Follower, Leader, Raft, Role, quorum};
 
 /// C-15: the delay per rank before an early PreVote (see [`Raft::start_early`]). `RANK_SPREAD` adds jitter to separate nodes of equal rank.
 const RANK_STEP: Span = Span::millis(15);
@@ -38,7 +38,6 @@ pub(super) struct Timers {
     /// This node campaigns no more: see [`Raft::withdraw`].
     pub(super) is_withdrawn: bool,
     pub(super) backoff: Backoff,
-    pub(super) departures: Departures,
     /// When this node last repeated a reply because an AppendEntries was incomplete (C-12).
     pub(super) reply_repeated: Time,
 }
@@ -50,6 +49,14 @@ pub(super) struct Early {
 }
 
 impl Timers {
+    /// Delays this node's next PreVote, which would split the vote with a candidate that it has just encouraged.
+    pub(super) fn postpone_campaign(&mut self, now: Time) {
+        self.election = self.election.max(now + GRANT_POSTPONES);
+        if let Some(early) = &mut self.early {
+            early.at = early.at.max(now + GRANT_POSTPONES);
+        }
+    }
+
     fn next(&self) -> Time {
         let due = self.early.map_or(self.election, |early| early.at.min(self.election));
         due.max(self.promised_until)
@@ -57,17 +64,22 @@ impl Timers {
 }
 
 impl Raft {
+    /// Becomes a follower without a leader, in the same term.
+    pub fn step_down(&mut self, now: Time) {
+        self.follow(now, self.hard_state.term, None);
+    }
+
     /// Gives up the leadership and all campaigns for the life of this process. The node still follows and votes.
     pub fn withdraw(&mut self, now: Time) {
         self.timers.is_withdrawn = true;
         if !matches!(self.role, Role::Follower(_)) {
-            self.follow(now, self.hard_state.term, None);
+            self.step_down(now);
         }
     }
 
     /// Whether this node may begin a campaign, by its timer or at a leader's request.
     pub(super) fn may_campaign(&self, now: Time) -> bool {
-        self.is_voter() && !self.timers.is_withdrawn && !self.is_sync_overdue(now) && self.ticket_to_check().is_none()
+        self.is_voter() && !self.timers.is_withdrawn && !self.is_sync_overdue(now) && !pair::awaits_evidence(self)
     }
 
     /// The next timer deadline of a follower or candidate.
@@ -85,7 +97,7 @@ impl Raft {
 
     fn draw_timeout(&mut self, now: Time, min: Span) {
         // A node that is short of capacity lets the others campaign first.
-        let delay = if self.capacities.own == Capacity::Enough { Span::ZERO } else { min };
+        let delay = if self.space.own == Capacity::Enough { Span::ZERO } else { min };
         self.timers.election = now + delay + self.random.span(min, min.times(2));
     }
 
@@ -96,19 +108,6 @@ impl Raft {
         self.timers.election = now + self.random.span(min, min.times(3).half());
     }
 
-    /// Whether this node must refuse votes. A node refuses if it is the leader, if a leader contacted it within the minimum election timeout
-    /// (stickiness, T-29), or if it has promised not to vote during the leader's read lease.
-    pub(super) fn has_leader(&self, now: Time) -> bool {
-        match &self.role {
-            _ if self.has_promised(now) => true,
-            Role::Leader(_) => true,
-            Role::Follower(follower) => {
-                follower.leader.is_some() && now.since(follower.contacted) < self.settings.tuning.election_timeout_min
-            }
-            Role::PreCandidate(_) | Role::Candidate(_) => false,
-        }
-    }
-
     /// Runs the timers of a node that is not the leader.
     pub(super) fn tick_election(&mut self, now: Time) {
         self.campaign_after_timeout_now(now);
@@ -117,21 +116,21 @@ impl Raft {
             return;
         }
         // The wait for this node's own sync does not count: the timer starts anew when the vote is durable (C-16).
-        if self.may_campaign(now) && !self.is_storing_vote() && !self.awaits_inspection() {
+        if self.may_campaign(now) && !self.is_storing_vote() && !pair::awaits_inspection(self) {
             return self.pre_campaign(now);
         }
         self.timers.early = None;
         self.timers.awaits_result = false;
         if matches!(self.role, Role::Follower(_)) {
-            self.follow(now, self.hard_state.term, None); // forgets the silent leader
+            self.step_down(now); // forgets the silent leader
         }
         self.draw_election_timeout(now);
     }
 
     /// Whether this node has cast a vote that is not durable yet.
     pub(super) fn is_storing_vote(&self) -> bool {
-        let HardState { term, vote, .. } = self.hard_state;
-        vote.is_some() && (term, vote) != (self.durable_hard_state.term, self.durable_hard_state.vote)
+        let is_durable = self.is_term_durable() && self.durable_hard_state.vote == self.hard_state.vote;
+        self.hard_state.vote.is_some() && !is_durable
     }
 
     /// Starts a PreVote. The term does not change, so a node that cannot win does not disrupt the cluster.
@@ -139,10 +138,15 @@ impl Raft {
         self.refuse_all_reads();
         self.draw_election_timeout(now);
         // An unanswered early PreVote is retried soon. Any other PreVote is retried after the ordinary election timeout.
-        let early = self.timers.early.take().filter(|early| now >= early.at && early.retries > 0);
-        self.timers.early =
-            early.map(|early| Early { at: now + self.random.span(RETRY.0, RETRY.1), retries: early.retries - 1 });
-        if std::mem::take(&mut self.timers.awaits_result) {
+        self.timers.early = match self.timers.early {
+            Some(Early { at, retries }) if now >= at && retries > 0 => {
+                Some(Early { at: now + self.random.span(RETRY.0, RETRY.1), retries: retries - 1 })
+            }
+            _ => None,
+        };
+        // The last election has ended without a leader, so the next one gets more time (C-16).
+        if self.timers.awaits_result {
+            self.timers.awaits_result = false;
             self.timers.backoff.double();
         }
         // The votes of the election that has timed out are kept, because the missing ones may only be slow (C-16).
@@ -151,14 +155,16 @@ impl Raft {
             Role::PreCandidate(campaign) => std::mem::take(&mut campaign.votes),
             Role::Follower(_) | Role::Leader(_) => Vec::new(),
         };
-        self.role = Role::PreCandidate(Campaign { votes, ..Campaign::new(vec![(self.settings.id, true)]) });
+        let own = Answer { from: self.settings.id, is_granted: true };
+        self.role = Role::PreCandidate(Campaign { votes, ..Campaign::new(vec![own]) });
         self.campaigns += 1;
         // A short copy that must not win still asks, because the others may wait for its last entry (C-280).
         if self.has_won() && self.is_electable() {
             self.campaign(now, false);
             return;
         }
-        let (term, last) = (self.hard_state.term.next(), self.log.last());
+        let term = self.hard_state.term.next();
+        let last = self.log.last();
         for peer in self.other_voters() {
             self.send_in_term(peer, term, Message::PreVote { last });
         }
@@ -193,7 +199,7 @@ impl Raft {
         let transfer = campaign.is_transfer;
         let silent: Vec<NodeId> = voters.into_iter().filter(|peer| !campaign.has_answered(*peer)).collect();
         // The first requests are not sent until the vote is durable (C-7).
-        if self.durable_hard_state == self.hard_state {
+        if self.is_hard_state_durable() {
             let last = self.log.last();
             for peer in silent {
                 self.send(peer, Message::RequestVote { last, transfer });
@@ -217,93 +223,22 @@ impl Raft {
         }
     }
 
-    /// The election restriction (paper section 5.4.1): a vote goes only to a log that is at least as new as this
-    /// node's, by its last term and then by its length. Every majority has a node with each committed entry, so the
-    /// winner has them all. A short copy compares with the end that its log once had (C-280).
-    fn up_to_date(&self, last: EntryId) -> bool {
-        last >= self.worst_electable()
-    }
-
-    /// Whether this node may vote for itself. Every node may, except a short copy (C-280), and the member of a pair
-    /// that has missed a time alone (C-389).
-    pub(super) fn is_electable(&self) -> bool {
-        self.up_to_date(self.log.last()) && self.missed_time_alone().is_none()
-    }
-
-    /// Whether this node may vote for another one, whose log ends at `last`. In a pair, that log must also have any
-    /// time alone that the witness shows (C-389).
-    fn may_vote_for(&self, last: EntryId, is_transfer: bool) -> bool {
-        let has_time_alone = Some(last) >= self.missed_time_alone();
-        self.up_to_date(last) && has_time_alone && (is_transfer || !self.awaits_inspection())
-    }
-
-    /// Says whether this node would vote for `from` in `term` (thesis 9.6). The answer promises nothing, so it changes
-    /// neither the term nor the vote, and needs no sync.
-    pub(super) fn asked_for_pre_vote(&mut self, now: Time, from: NodeId, term: Term, last: EntryId) {
-        let granted = !self.has_leader(now) && term > self.hard_state.term && self.may_vote_for(last, false);
-        if !granted {
-            // Reply with this node's term, so that a node with an older term learns it (T-19).
-            self.send(from, Message::PreVoteReply { granted });
-            return;
-        }
-        // A new election would cut short the one that still waits for disks. Waiting for the own timer also gives this
-        // node its turn against a candidate of an older release, which always gives up too early (C-16).
-        let are_disks_slow = self.timers.backoff.vote_time() >= self.settings.tuning.election_timeout_min;
-        if self.is_storing_vote() || self.timers.awaits_result && are_disks_slow {
-            return;
-        }
-        self.send_in_term(from, term, Message::PreVoteReply { granted });
-        // A campaign of this node would now split the vote with the one that it has just encouraged.
-        self.timers.election = self.timers.election.max(now + GRANT_POSTPONES);
-        if let Some(early) = &mut self.timers.early {
-            early.at = early.at.max(now + GRANT_POSTPONES);
-        }
-    }
-
     /// Handles a PreVote reply. `term` comes from the envelope; if the PreVote is granted, it is the term that this node asked for. PreVote
     /// replies and vote replies are different message kinds, so neither can be counted as the other (T-15).
     pub(super) fn pre_vote_answered(&mut self, now: Time, from: NodeId, term: Term, granted: bool) {
-        let asked = self.hard_state.term.next();
-        if let (true, Role::PreCandidate(campaign)) = (!granted || term == asked, &mut self.role) {
-            campaign.answer(from, granted);
-            self.conclude(now);
-        }
-    }
-
-    /// Handles a vote request of the current term. The caller has already refused older terms and adopted newer ones.
-    pub(super) fn asked_for_vote(&mut self, now: Time, from: NodeId, last: EntryId, is_transfer: bool) {
-        // A term that has a leader needs no vote, and a candidate has given its own to itself.
-        let leaderless = match &self.role {
-            Role::Follower(follower) => follower.leader.is_none(),
-            Role::PreCandidate(_) => true,
-            Role::Candidate(_) | Role::Leader(_) => false,
-        };
-        let again = self.hard_state.vote == Some(from);
-        // The first reply still waits for the disk. A burst of copies would then hold up the replies to the leader.
-        if again && self.is_storing_vote() {
+        let Role::PreCandidate(campaign) = &mut self.role else { return };
+        let is_for_other_term = granted && term != self.hard_state.term.next();
+        if is_for_other_term {
             return;
         }
-        // Paper section 5.2: one vote per term, to whoever asks first, so that two candidates cannot both have a
-        // majority. The same candidate gets it again, because the first reply may have been lost.
-        let free = self.hard_state.vote.is_none() && leaderless && (is_transfer || !self.has_promised(now));
-        let granted = (again || free) && self.may_vote_for(last, is_transfer);
-        if granted && !again {
-            self.hard_state.vote = Some(from);
-            self.role = Role::Follower(Follower::of(None, now));
-            // Only a granted vote restarts the timer. Otherwise a candidate that cannot win could hold off one that
-            // can.
-            self.timers.early = None;
-            self.draw_election_timeout(now);
-        }
-        // A node that crashed between the reply and the sync could vote again in this term (C-7).
-        self.send_when_durable(from, Message::RequestVoteReply { granted });
+        campaign.answer(from, granted);
+        self.conclude(now);
     }
 
     /// Counts a vote of the current term.
     pub(super) fn vote_answered(&mut self, now: Time, from: NodeId, granted: bool) {
         // No request is sent before this node's own vote is durable, so an earlier reply cannot be valid.
-        // The holder of a ticket needs no vote. As an ordinary leader, it would only campaign again (C-381).
-        if self.durable_hard_state != self.hard_state || self.pair.ticket.is_some() {
+        if !self.is_hard_state_durable() || pair::holds_ticket(self) {
             return;
         }
         match &mut self.role {
@@ -329,7 +264,7 @@ impl Raft {
     /// Counts the voters whose answer equals `granted`.
     fn count(&self, campaign: &Campaign, granted: bool) -> usize {
         let configuration = self.configuration();
-        let counts = |(node, answer): &&(NodeId, bool)| *answer == granted && configuration.is_voter(*node);
+        let counts = |answer: &&Answer| answer.is_granted == granted && configuration.is_voter(answer.from);
         campaign.answers.iter().filter(counts).count()
     }
 
@@ -343,7 +278,7 @@ impl Raft {
     /// Finishes the campaign if a majority has granted or refused the vote.
     fn conclude(&mut self, now: Time) {
         match &self.role {
-            Role::PreCandidate(_) if self.has_won() && self.is_electable() && !self.awaits_inspection() => {
+            Role::PreCandidate(_) if self.has_won() && self.is_electable() && !pair::awaits_inspection(self) => {
                 self.campaign(now, false)
             }
             Role::Candidate(_) if self.has_won() => self.lead(now),
@@ -393,7 +328,7 @@ impl Raft {
         let Role::Follower(follower) = &mut self.role else { return };
         follower.contacted = now;
         if let Some(leader) = follower.leader {
-            self.forget_last_entries(leader);
+            short_copy::forget_last_entries(self, leader);
         }
         self.timers.early = None;
         self.timers.booting = false;
@@ -403,8 +338,8 @@ impl Raft {
 
     pub(super) fn connected(&mut self, now: Time, peer: NodeId) {
         self.links.insert(peer);
-        self.note_commit_for(peer);
-        self.forget_last_entries(peer);
+        rollbacks::note_commit_for(self, peer);
+        short_copy::forget_last_entries(self, peer);
         if let Role::Leader(leader) = &mut self.role
             && let Some(progress) = leader.progress(peer)
         {
@@ -428,20 +363,27 @@ impl Raft {
 
     pub(super) fn disconnected(&mut self, now: Time, peer: NodeId) {
         self.links.remove(&peer);
-        self.forget_last_entries(peer);
+        short_copy::forget_last_entries(self, peer);
         match &mut self.role {
             Role::Follower(follower) if follower.leader == Some(peer) => {
                 follower.leader = None;
                 // The last reply may have been lost with the connection, so send it again when a leader is known.
-                (follower.reported_round, follower.reported_matched) = (Round(0), Index(0));
+                follower.reported_round = Round(0);
+                follower.reported_matched = Index(0);
                 for token in follower.forwarded.give_up() {
                     self.refuse_read(token);
                 }
                 self.start_early(now, Some(peer));
             }
             Role::Leader(leader) => {
-                leader.progress(peer).map(Progress::link_changed);
-                leader.transfer.take_if(|transfer| transfer.to == peer);
+                if let Some(progress) = leader.progress(peer) {
+                    progress.link_changed();
+                }
+                if let Some(transfer) = leader.transfer
+                    && transfer.to == peer
+                {
+                    leader.transfer = None;
+                }
             }
             _ => {}
         }
@@ -450,34 +392,27 @@ impl Raft {
     /// Schedules an early PreVote, delayed by this node's rank: its position by id among the remaining voters. The survivors therefore
     /// campaign one after another and do not split the vote.
     pub(super) fn start_early(&mut self, now: Time, lost: Option<NodeId>) {
-        let (own, configuration) = (self.settings.id, self.configuration().clone());
-        let others = configuration.voters.iter().filter(|voter| Some(voter.id) != lost);
-        let rank = others.take_while(|voter| voter.id != own).count() as u64;
+        let remaining = self.configuration().voters.iter().filter(|voter| Some(voter.id) != lost);
+        let rank = remaining.take_while(|voter| voter.id != self.settings.id).count() as u64;
         let spread = self.random.span(Span::ZERO, RANK_SPREAD);
         let waits = now < self.timers.promised_until;
         let free = if waits { self.timers.promised_until + PROMISES_SPREAD } else { now };
         self.timers.early = Some(Early { at: free + RANK_STEP.times(rank) + spread, retries: RETRIES });
     }
 
-    /// Leader: runs its timers. Steps down if it has lost its quorum (CheckQuorum), or if a majority has faster disks
-    /// (C-13) or more capacity.
+    /// Leader: runs its timers, and steps down if it has lost its quorum (CheckQuorum; thesis 6.2).
     pub(super) fn tick_leader(&mut self, now: Time) {
         self.expire_transfer(now);
         self.check_learners(now);
         let Role::Leader(leader) = &self.role else { return };
-        if now >= self.quorum_lost_at(leader) {
-            // If no round has ever returned, the election was won too slowly to be of use (C-16).
-            if leader.confirmed_round == Round(0) {
-                self.timers.backoff.double();
-            }
-        } else if self.should_yield(now) {
-            base::mark!("raft: stepped down because others have more capacity");
-        } else if self.leave_for_disk(now) {
-            base::mark!("raft: stepped down because the disk hangs");
-        } else {
+        if now < self.quorum_lost_at(leader) {
             return;
         }
-        self.follow(now, self.hard_state.term, None);
+        // If no round has ever returned, the election was won too slowly to be of use (C-16).
+        if leader.confirmed_round == Round(0) {
+            self.timers.backoff.double();
+        }
+        self.step_down(now);
     }
 
     /// The quorum is lost a timeout after the last time by which a majority had been in contact.
@@ -486,7 +421,7 @@ impl Raft {
         contacted + self.quorum_timeout()
     }
 
-    /// When [`Raft::tick_leader`] is next due. The disk has no deadline, because each heartbeat checks it.
+    /// When [`Raft::tick_leader`] is next due.
     pub(super) fn leader_deadline(&self) -> Time {
         let Role::Leader(leader) = &self.role else { return Time::NEVER };
         let quorum_lost = self.quorum_lost_at(leader);
@@ -499,11 +434,6 @@ impl Raft {
             .min(quorum_lost)
             .min(transfer)
             .min(leader.read_lease.next_check)
-    }
-
-    /// Whether this leader has committed an entry of its term. Reads and membership changes wait for that (C-18, C-29).
-    pub(super) fn has_committed_in_own_term(&self) -> bool {
-        matches!(&self.role, Role::Leader(leader) if self.commit >= leader.term_start)
     }
 }
 

@@ -109,55 +109,52 @@
 //!
 //! # Modules
 //!
-//! This file has the state, and dispatches the inputs. Read `ready`, `election` and `replication` next. The rules that
-//! comments cite as C-7 are in the folders `contracts`, which `CONTRIBUTING.md` lists. T-29 names a scenario in
-//! `tests/scripted`.
+//! This file has the state, and dispatches the inputs. Read `ready`, `election`, `votes`, `replication` and `commit`
+//! next. The rules that comments cite as C-7 are in the folders `contracts`, which `CONTRIBUTING.md` lists. T-29 names
+//! a scenario in `tests/scripted`.
 //!
 //! | module | source | subject |
 //! |---|---|---|
-//! | `ready` | ours | The inputs and outputs, and what the driver must do with each. |
-//! | `election` | paper 5.2; thesis 4.2.3, 6.2, 9.6 | Votes, PreVote, and a leader that has lost its majority. |
-//! | `replication`, `progress`, `log` | paper 5.3, 5.4 | Sending, storing and committing entries. |
-//! | `quorum` | paper 5.3 | The highest value that a majority has reached. |
+//! | `ready` | | The inputs and outputs, and what the driver must do with each. |
+//! | `election` | paper 5.2; thesis 6.2, 9.6 | Timers, PreVote, campaigns, and a leader that has lost its majority. |
+//! | `votes` | paper 5.2, 5.4.1; thesis 4.2.3 | One vote in each term, and the election restriction. |
+//! | `replication`, `progress`, `log` | paper 5.3 | Sending and storing entries. |
+//! | `commit`, `quorum` | paper 5.3, 5.4.2 | The commit rule, and the highest value that a majority has reached. |
 //! | `snapshot` | paper 7 | Compaction, and followers that need a snapshot. |
 //! | `membership` | thesis 4.1, 4.2 | Changes of one member at a time, and learners. |
 //! | `transfer` | thesis 3.10 | Handing the leadership over. |
 //! | `rounds`, `read_lease` | thesis 6.4 | Numbered heartbeats, which confirm reads. |
-//! | `rollbacks`, `short_copy` | ours | Data directories that have lost entries. |
-//! | `pair` | ours | Two voters, either of which can go on alone. |
-//! | `digests` | ours | Comparing the nodes' states. |
-//! | `backoff`, `contact`, `pacing` | ours | Timers and windows for slow disks and narrow links. |
-//! | `capacity`, `fitness`, `slow_leader`, `stalls` | ours | Members whose disks are full, slow or hung. |
-//! | `succession` | ours | The voter that should lead next. |
-//! | `limits`, `memory_usage`, `random` | ours | Constants, and aids for tests. |
+//! | `limits`, `memory_usage`, `random` | | Constants, and aids for tests. |
+//!
+//! Two folders hold what the paper lacks:
+//!
+//! | folder | subject |
+//! |---|---|
+//! | [`safety`] | Data directories that have lost entries, states that differ, and two voters that survive a failure. |
+//! | `liveness` | Timers and windows for slow or full disks and for narrow links. Safety depends on none of it. |
+//!
+//! The core has no opinion on which voter should lead, or on when a learner should be promoted. Its driver reads
+//! [`Raft::peers`], and calls [`Raft::transfer`], [`Raft::step_down`] or [`Raft::change`].
 #![forbid(unsafe_code)]
 
-mod backoff;
-mod capacity;
-mod contact;
-mod digests;
+mod commit;
 mod election;
-mod fitness;
 pub mod limits;
+mod liveness;
 mod log;
 mod membership;
 mod memory_usage;
-mod pacing;
-mod pair;
 mod progress;
 pub mod quorum;
 mod random;
 mod read_lease;
 mod ready;
 mod replication;
-mod rollbacks;
 mod rounds;
-mod short_copy;
-mod slow_leader;
+pub mod safety;
 mod snapshot;
-mod stalls;
-mod succession;
 mod transfer;
+mod votes;
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -166,37 +163,32 @@ use protocol::format::HardState;
 use protocol::message::{Envelope, Message};
 use protocol::{Entry, EntryId, Index, LogTime, NodeId, Position, Round, Term};
 
-use capacity::Capacities;
-use digests::{Comparison, Digests};
 use election::Timers;
+use liveness::space::Space;
 use log::Log;
 use membership::{Configurations, Pace};
-use pair::Pair;
-use progress::Progress;
 use random::Random;
 use read_lease::ReadLease;
-use rollbacks::Refusal;
 use rounds::{Forwarded, LogClock, Reads};
-use short_copy::ShortCopy;
+use safety::digests::{Comparison, Digests};
+use safety::pair::{self, PairState};
+use safety::rollbacks::{self, RefusedLeaders};
+use safety::short_copy::{self, ShortCopy};
 use snapshot::Snapshots;
-use stalls::Stalls;
-use succession::Succession;
 use transfer::Transfer;
 
-pub use capacity::lacks_space;
-pub use digests::Digest;
+pub use liveness::lag::{Lag, Pauses};
+pub use liveness::space::{PeerVolume, lacks_space, log_pause_max};
+pub use liveness::syncs::LastSync;
 pub use memory_usage::MemoryUsage;
+pub use progress::Progress;
 pub use ready::{
     Append, AppendSequence, ChangeRefused, FetchSnapshot, Input, Installed, LogReadRequest, LogReadResponse,
     LogReadResult, Proposal, ProposeError, ReadPurpose, ReadRefused, ReadState, Ready, Recovered, Settings, Stop,
     TermRun, Tuning,
 };
 pub use replication::AFTER_TRANSFER;
-pub use rollbacks::{can_follow, may_lack_removals};
-pub use short_copy::{WithheldVote, worst_electable};
-pub use slow_leader::log_pause_max;
 pub use snapshot::{HeldFor, Retention};
-pub use succession::{Claim, LeaderFault, Obstacle, Slowness};
 
 /// A message that would raise the term by more than this is dropped, so that no peer can exhaust the term numbers.
 const TERM_JUMP_MAX: u64 = 1 << 32;
@@ -214,8 +206,8 @@ pub struct Raft {
     timers: Timers,
     random: Random,
     wall_clock: LogTime,
-    /// Log time stands still whenever this node leads (C-314).
-    is_frozen: bool,
+    /// Log time stands still whenever this node leads.
+    is_log_time_stopped: bool,
 
     /// The current term and vote. It passes through the next two fields on its way to the disk.
     ///
@@ -247,21 +239,22 @@ pub struct Raft {
     /// A read for `fetched` is in flight.
     fetching: bool,
     snapshots: Snapshots,
-    /// The most bytes that a leader lets wait for its log, while that is slowed down (C-41).
-    undurable_bytes_max: usize,
-    capacities: Capacities,
-    digests: Digests,
-    stalls: Stalls,
-    succession: Succession,
     /// The id of the latest ReadIndex request. Such an id is called a *context* (T-69).
     last_context: u64,
-    /// Queue time and sync time of the last append that stored anything, in microseconds.
-    disk_us: (u32, u32),
     campaigns: u64,
-    refusal: Refusal,
+
+    // The state of the folder `safety`.
+    digests: Digests,
+    refusal: RefusedLeaders,
     /// `None` unless this node lacks entries that it may have acknowledged (C-280).
     short_copy: Option<ShortCopy>,
-    pair: Pair,
+    pair: PairState,
+
+    // The state of the folder `liveness`.
+    space: Space,
+    last_sync: LastSync,
+    /// The next `ready` must have an append, even an empty one.
+    wants_probe: bool,
 
     /// The messages that may leave with the next `ready`.
     outbox: Vec<Envelope>,
@@ -318,14 +311,21 @@ pub struct Follower {
 /// The votes received in a PreVote or an election.
 #[derive(Clone, Debug)]
 pub struct Campaign {
-    answers: Vec<(NodeId, bool)>,
+    answers: Vec<Answer>,
     /// In a PreVote: the answers in this node's election of the current term, if that has timed out. A slow voter's
     /// vote can still win it (C-16).
-    votes: Vec<(NodeId, bool)>,
+    votes: Vec<Answer>,
     /// When a candidate repeats its request to the voters that have not answered.
     ask_again: Time,
     /// The campaign is part of a leadership transfer (C-39).
     is_transfer: bool,
+}
+
+/// A voter's answer in a PreVote or an election.
+#[derive(Clone, Copy, Debug)]
+struct Answer {
+    from: NodeId,
+    is_granted: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -356,32 +356,30 @@ pub struct Leader {
     comparison: Option<Comparison>,
     /// The leadership transfer in progress.
     transfer: Option<Transfer>,
-    /// The leader has begun the transfer because of its disk, and steps down if the transfer fails (C-13).
-    is_leaving: bool,
     pace: Pace,
     /// The voters that elected this leader.
     electors: Vec<NodeId>,
     /// A follower that holds more entries of this term than this leader does, which proves that the leader's log has lost entries (C-78).
     outrun_by: Option<NodeId>,
-    /// No entries are sent until this index is durable: see [`Raft::withholds_entries`].
+    /// No entries are sent until this index is durable: see [`rollbacks::withholds_entries`].
     withheld: Index,
 }
 
 impl Campaign {
     /// Starts a campaign with the answers that are already known.
-    fn new(answers: Vec<(NodeId, bool)>) -> Self {
+    fn new(answers: Vec<Answer>) -> Self {
         Self { answers, votes: Vec::new(), ask_again: Time::NEVER, is_transfer: false }
     }
 
     /// Records a vote. Only the first answer of each node counts.
     fn answer(&mut self, from: NodeId, granted: bool) {
         if !self.has_answered(from) {
-            self.answers.push((from, granted));
+            self.answers.push(Answer { from, is_granted: granted });
         }
     }
 
     fn has_answered(&self, peer: NodeId) -> bool {
-        self.answers.iter().any(|(node, _)| *node == peer)
+        self.answers.iter().any(|answer| answer.from == peer)
     }
 }
 
@@ -407,14 +405,13 @@ impl Leader {
                 raft.wall_clock,
                 raft.settings.tuning.election_timeout_min,
             )
-            .stopped(raft.is_frozen),
+            .stopped(raft.is_log_time_stopped),
             uncommitted: VecDeque::new(),
             uncommitted_bytes: 0,
             comparison: None,
             transfer: None,
-            is_leaving: false,
             pace: Pace::default(),
-            electors: raft.electors(),
+            electors: rollbacks::electors(raft),
             outrun_by: None,
             withheld: Index(0),
         }
@@ -437,14 +434,17 @@ impl Raft {
     pub fn new(now: Time, settings: Settings, recovered: Recovered) -> Self {
         assert!(settings.tuning.heartbeat < settings.tuning.election_timeout_min, "heartbeats come before elections");
         let mut random = Random::new(settings.seed ^ u64::from(settings.id.0) << 32);
-        let (last_context, applied, durable_hard_state) = (random.next(), recovered.applied, recovered.hard_state);
+        let last_context = random.next();
+        let applied = recovered.applied;
+        let durable_hard_state = recovered.hard_state;
         let short_copy = ShortCopy::new(recovered.mark, recovered.last.id);
         let hard_state = raised(durable_hard_state, recovered.last.id.term, settings.id);
         let hard_state = short_copy.as_ref().map_or(hard_state, |copy| copy.raise(hard_state, settings.id));
-        let (configuration, changes) = (recovered.configuration.clone(), recovered.changes.clone());
+        let configuration = recovered.configuration.clone();
+        let changes = recovered.changes.clone();
         let growth = recovered.growth;
         let commit = recovered.commit.max(applied.id.index);
-        let refusal = Refusal::new(recovered.is_refusing);
+        let refusal = RefusedLeaders::new(recovered.is_refusing);
         let log = Log::new(recovered);
         assert_eq!(log.term_at(applied.id.index), Some(applied.id.term), "the state machine is at a place in the log");
         assert!(commit <= log.last().index, "what is committed is in the log");
@@ -459,7 +459,7 @@ impl Raft {
             timers: Timers { election: now, booting: true, promised_until, ..Timers::default() },
             random,
             wall_clock: LogTime(0),
-            is_frozen: false,
+            is_log_time_stopped: false,
             hard_state,
             handed_hard_state: durable_hard_state,
             durable_hard_state,
@@ -473,17 +473,15 @@ impl Raft {
             fetched: VecDeque::new(),
             fetching: false,
             snapshots: Snapshots::default(),
-            undurable_bytes_max: usize::MAX,
-            capacities: Capacities::ENOUGH,
-            digests: Digests::default(),
-            stalls: Stalls::default(),
-            succession: Succession::default(),
             last_context,
-            disk_us: (0, 0),
             campaigns: 0,
+            digests: Digests::default(),
             refusal,
             short_copy,
-            pair: Pair::NEW,
+            pair: PairState::NEW,
+            space: Space::ENOUGH,
+            last_sync: LastSync::default(),
+            wants_probe: false,
             outbox: Vec::new(),
             waiting: Vec::new(),
             spare: Vec::new(),
@@ -573,8 +571,8 @@ impl Raft {
     fn derive(&mut self, now: Time, ready: &mut Ready, deliver: fn(&mut Raft, &mut Vec<Entry>)) {
         ready.clear();
         if self.stop.is_none() {
-            if let Some(ticket) = self.pair.ticket {
-                self.use_ticket(now, ticket);
+            if pair::holds_ticket(self) {
+                pair::use_ticket(self, now);
             }
             let compacted = self.compact(now);
             self.replicate(now);
@@ -616,11 +614,11 @@ impl Raft {
 
     /// When [`Input::Tick`] is next due.
     pub fn next_deadline(&self) -> Time {
-        match &self.role {
+        let of_role = match &self.role {
             Role::Leader(_) => self.leader_deadline(),
             _ => self.election_deadline().min(self.forwarded_deadline()),
-        }
-        .min(self.pair.acts_at)
+        };
+        of_role.min(pair::next_deadline(self))
     }
 
     /// Leader: the current cluster time (C-25), which an entry appended now would carry.
@@ -644,23 +642,24 @@ impl Raft {
         matches!(self.role, Role::Leader(_))
     }
 
-    /// Leader: each follower with the last index known to be durable on it. Empty on other nodes.
-    pub fn followers(&self) -> impl Iterator<Item = (NodeId, Index)> + '_ {
-        let peers = match &self.role {
-            Role::Leader(leader) => leader.peers.as_slice(),
+    /// Leader: the progress of each other member. Empty on other nodes.
+    #[inline]
+    pub fn peers(&self) -> &[Progress] {
+        match &self.role {
+            Role::Leader(leader) => &leader.peers,
             _ => &[],
-        };
-        peers.iter().map(|peer| (peer.id, peer.matched))
+        }
     }
 
-    /// The role as shown in status reports.
-    pub fn status_role(&self) -> protocol::reply::Role {
-        match self.role {
-            Role::Follower(_) if !self.is_voter() => protocol::reply::Role::Learner,
-            Role::Follower(_) => protocol::reply::Role::Follower,
-            Role::PreCandidate(_) | Role::Candidate(_) => protocol::reply::Role::Candidate,
-            Role::Leader(_) => protocol::reply::Role::Leader,
-        }
+    /// Leader: the progress of one other member.
+    #[inline]
+    pub fn peer(&self, member: NodeId) -> Option<&Progress> {
+        self.peers().iter().find(|peer| peer.id == member)
+    }
+
+    /// Whether the connection to a peer is open.
+    pub fn is_connected(&self, peer: NodeId) -> bool {
+        self.links.contains(&peer)
     }
 
     /// The leader, as far as this node knows.
@@ -681,6 +680,14 @@ impl Raft {
         self.hard_state
     }
 
+    fn is_hard_state_durable(&self) -> bool {
+        self.durable_hard_state == self.hard_state
+    }
+
+    fn is_term_durable(&self) -> bool {
+        self.durable_hard_state.term == self.hard_state.term
+    }
+
     /// The highest index that this node knows to be committed.
     pub fn commit_index(&self) -> Index {
         self.commit
@@ -694,14 +701,17 @@ impl Raft {
     pub fn leader_commit(&self) -> Option<Index> {
         match &self.role {
             Role::Leader(_) => Some(self.commit),
-            Role::Follower(follower) => Some(follower.leader_commit).filter(|index| *index > Index(0)),
-            Role::PreCandidate(_) | Role::Candidate(_) => None,
+            Role::Follower(follower) if follower.leader_commit > Index(0) => Some(follower.leader_commit),
+            Role::Follower(_) | Role::PreCandidate(_) | Role::Candidate(_) => None,
         }
     }
 
     /// The highest index that a leader has called committed, if this node lacks that entry. It outlasts the leader.
     pub fn lacking_commit(&self) -> Option<Index> {
-        Some(self.heard_commit).filter(|heard| *heard > self.commit && !self.is_leader())
+        if self.is_leader() || self.heard_commit <= self.commit {
+            return None;
+        }
+        Some(self.heard_commit)
     }
 
     /// Leader: the index of the first entry of its term. A node that has applied that entry has applied everything earlier leaders committed.
@@ -765,10 +775,7 @@ impl Raft {
             return;
         }
         if let Message::PreVote { last } | Message::RequestVote { last, .. } = message {
-            self.note_last_entry(from, incarnation, last);
-        }
-        if matches!(message, Message::PreVote { .. }) && self.counts(from, incarnation) {
-            self.note_caller(now, from);
+            short_copy::note_last_entry(self, from, incarnation, last);
         }
         match message {
             // These two messages carry a prospective term, so they must not raise this node's term.
@@ -783,7 +790,10 @@ impl Raft {
         // Paper section 5.1: a higher term makes any node a follower. A message of a lower term is refused, and the
         // answer carries this node's term, so that a deposed leader or a late candidate steps down.
         if term > own {
-            let leader = matches!(message, Message::AppendEntries(_) | Message::InstallSnapshot(_)).then_some(from);
+            let leader = match message {
+                Message::AppendEntries(_) | Message::InstallSnapshot(_) => Some(from),
+                _ => None,
+            };
             self.follow(now, term, leader);
         } else if term < own {
             return match message {
@@ -812,18 +822,15 @@ impl Raft {
         assert!(sequence <= self.sequence, "only what was handed over completes");
         let durable_before = (self.durable_hard_state, self.log.durable());
         let was_storing_vote = self.is_storing_vote();
-        while self.hard_states_in_flight.front().is_some_and(|(carried, _)| *carried <= sequence) {
-            let (_, hard_state) = self.hard_states_in_flight.pop_front().expect("looked at");
+        while let Some((_, hard_state)) = self.hard_states_in_flight.pop_front_if(|(carried, _)| *carried <= sequence) {
             self.durable_hard_state = hard_state;
         }
         self.log.persisted(sequence, now);
-        self.end_restriction_if_reached();
+        short_copy::end_restriction_if_reached(self);
         // An append that only carries messages needs no sync, and says nothing about the disk.
         if durable_before != (self.durable_hard_state, self.log.durable()) {
-            self.disk_us = (queue_us, sync_us);
-            let duration = Span::micros(sync_us.into());
-            self.timers.backoff.synced(now, duration);
-            self.timers.departures.synced(now, duration, self.settings.tuning.election_timeout_min);
+            self.last_sync = LastSync { sequence, queue_us, sync_us };
+            self.timers.backoff.synced(now, Span::micros(sync_us.into()));
         }
         if was_storing_vote && !self.is_storing_vote() {
             self.vote_persisted(now);
@@ -834,14 +841,14 @@ impl Raft {
     /// Builds the next append from a changed hard state, the new entries, and the messages that wait for them to be durable.
     fn append(&mut self, now: Time, compacted: Option<Position>) -> Option<Append> {
         let changed = self.hard_state != self.handed_hard_state;
-        if !changed && self.durable_hard_state == self.hard_state {
+        if !changed && self.is_hard_state_durable() {
             self.outbox.append(&mut self.waiting);
         } else if !changed && self.appends_since_hard_state() >= WAITING_APPENDS_MAX {
             // The disk hangs or is full, which may last for ever. Requests are repeated, so their loss does no harm.
             self.waiting.clear();
         }
         let entries = self.log.has_entries_for_disk();
-        let wants_probe = std::mem::take(&mut self.stalls.wants_probe);
+        let wants_probe = std::mem::take(&mut self.wants_probe);
         let refusal = self.refusal.take_change();
         let has_news = changed || entries || compacted.is_some() || refusal.is_some();
         if !has_news && self.waiting.is_empty() && !wants_probe {
@@ -849,15 +856,17 @@ impl Raft {
         }
         self.sequence.0 += 1;
         let sequence = self.sequence;
+        let mut hard_state = None;
         if changed {
+            hard_state = Some(self.hard_state);
             self.handed_hard_state = self.hard_state;
             self.hard_states_in_flight.push_back((sequence, self.hard_state));
         }
         let base = self.log.take_restart();
         let mut entries = self.spare();
         self.log.pass_to_disk(sequence, now, &mut entries);
-        let append = Append {
-            hard_state: changed.then_some(self.hard_state),
+        Some(Append {
+            hard_state,
             base,
             level: self.configuration().level,
             entries,
@@ -865,8 +874,7 @@ impl Raft {
             refusal,
             waiting: std::mem::take(&mut self.waiting),
             ..Append::empty(sequence)
-        };
-        Some(append)
+        })
     }
 
     /// The number of appends that follow the newest hard state, while that is not durable.
@@ -919,7 +927,7 @@ impl Raft {
         // Entries can arrive faster than they are applied, for example while the node replays its log. They are then read back later.
         self.log.trim(self.commit, bytes_max + self.settings.tuning.read_bytes_max);
         // Keep the last entry that each follower has, because the next AppendEntries needs its chain value.
-        let passed = self.followers().map(|(_, matched)| Index(matched.0.saturating_sub(1)));
+        let passed = self.peers().iter().map(|peer| Index(peer.matched.0.saturating_sub(1)));
         self.log.trim(passed.fold(self.applied, Index::min), bytes_max / limits::RAFT_TAIL_SPARE_SHARE);
     }
 
@@ -940,7 +948,7 @@ impl Raft {
     /// message waits for the append that stores it.
     fn send(&mut self, to: NodeId, message: Message) {
         let envelope = self.envelope(to, self.hard_state.term, message);
-        if self.durable_hard_state.term == self.hard_state.term {
+        if self.is_term_durable() {
             self.outbox.push(envelope);
         } else {
             self.waiting.push(envelope);
@@ -967,16 +975,21 @@ impl Raft {
 
     /// Stops the node after an invariant violation. No further output is produced, and the process exits with code 70.
     fn halt(&mut self, what: String) {
+        let role = match self.role {
+            Role::Follower(_) if self.is_voter() => "Follower",
+            Role::Follower(_) => "Learner",
+            Role::PreCandidate(_) | Role::Candidate(_) => "Candidate",
+            Role::Leader(_) => "Leader",
+        };
         let state = format!(
-            "{what}; node {} in term {} votes {:?}, last {:?}, durable {}, commit {}, applied {}, role {:?}",
+            "{what}; node {} in term {} votes {:?}, last {:?}, durable {}, commit {}, applied {}, role {role}",
             self.settings.id,
             self.hard_state.term,
             self.hard_state.vote,
             self.log.last(),
             self.log.durable(),
             self.commit,
-            self.applied,
-            self.status_role()
+            self.applied
         );
         self.stop.get_or_insert(Stop(state));
     }

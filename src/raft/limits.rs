@@ -81,11 +81,6 @@ pub const LOG_PAUSES_PER_ELECTION_TIMEOUT: u64 = 5;
 /// How long a leader waits to piggyback a new commit index on entries before it sends the index in a separate message, in microseconds.
 /// This is short compared with the latency of a follower read, and long compared with the gap between appends under load.
 pub const COMMIT_NOTICE_US: u64 = 2_000;
-/// A sync hangs after this many milliseconds. A write that needs it has then outlasted the timeout of `etcdctl`.
-pub const SYNC_HUNG_MS: u64 = 5_000;
-/// A sync, or the pause of a follower, is slow from this many milliseconds on (C-313). That is well above the syncs of
-/// a rotating disk, and above one retransmission by TCP.
-pub const SLOW_MS: u64 = 250;
 
 /// The compacted terms whose first and last entries a leader names before it offers a snapshot (C-284).
 pub const COMPACTED_TERMS_KEPT: usize = 32;

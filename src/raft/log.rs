@@ -60,21 +60,19 @@ impl Log {
             assert_eq!(first.header.id.index.0 + tail.len() as u64 - 1, last.id.index.0, "the tail has no hole");
         }
         let tail_bytes = tail.iter().map(bytes_of).sum();
-        let (handed, durable) = (last.id.index, last.id.index);
-        let (tail, in_flight) = (tail.into(), VecDeque::new());
         Self {
             base,
             runs,
             compacted_terms: VecDeque::new(),
             base_term_start: term_start.filter(|start| start.term == base.id.term).map(|start| start.index),
-            tail,
+            tail: tail.into(),
             tail_bytes,
             last,
             restarted: false,
-            handed,
+            handed: last.id.index,
             unhanded_bytes: 0,
-            in_flight,
-            durable,
+            in_flight: VecDeque::new(),
+            durable: last.id.index,
             completed: Time(0),
         }
     }
@@ -146,8 +144,13 @@ impl Log {
         self.entry(index).map(|entry| entry.header.chain)
     }
 
-    /// Whether the chain at `index` is known to differ from `chain`. The last committed entry may have left memory, but
-    /// the entry after it then shows its chain.
+    /// Whether the chain at `index` is in memory, and differs from `chain`.
+    pub(super) fn is_chain_different(&self, index: Index, chain: Chain) -> bool {
+        self.chain_at(index).is_some_and(|own| own != chain)
+    }
+
+    /// Like [`Log::is_chain_different`], but also for the last entry that has left memory, whose chain the entry after
+    /// it shows. That may be the last committed one.
     pub(super) fn has_other_chain(&self, index: Index, chain: Chain) -> bool {
         match self.chain_at(index) {
             Some(own) => own != chain,
@@ -185,8 +188,7 @@ impl Log {
     pub(super) fn truncate_after(&mut self, end: Position) {
         let keep = end.id;
         assert_eq!(self.term_at(keep.index), Some(keep.term), "what is kept is in the log");
-        while self.tail.back().is_some_and(|entry| entry.header.id.index > keep.index) {
-            let entry = self.tail.pop_back().expect("looked at");
+        while let Some(entry) = self.tail.pop_back_if(|entry| entry.header.id.index > keep.index) {
             self.tail_bytes -= bytes_of(&entry);
             if entry.header.id.index > self.handed {
                 self.unhanded_bytes -= bytes_of(&entry);
@@ -213,8 +215,11 @@ impl Log {
         self.runs.clear();
         self.base_term_start = None;
         self.tail.clear();
-        (self.tail_bytes, self.unhanded_bytes) = (0, 0);
-        (self.base, self.last, self.restarted) = (base, base, true);
+        self.tail_bytes = 0;
+        self.unhanded_bytes = 0;
+        self.base = base;
+        self.last = base;
+        self.restarted = true;
         self.durable = self.durable.min(committed);
         self.handed = self.durable;
         for append in &mut self.in_flight {
@@ -226,8 +231,7 @@ impl Log {
     pub(super) fn compact(&mut self, to: Position) {
         assert_eq!(self.term_at(to.id.index), Some(to.id.term), "the log is cut off at one of its entries");
         assert!(to.id.index <= self.durable, "what is cut off is durable");
-        while self.tail.front().is_some_and(|entry| entry.header.id.index <= to.id.index) {
-            let entry = self.tail.pop_front().expect("looked at");
+        while let Some(entry) = self.tail.pop_front_if(|entry| entry.header.id.index <= to.id.index) {
             self.tail_bytes -= bytes_of(&entry);
         }
         self.remember_terms(to.id);
@@ -260,7 +264,11 @@ impl Log {
 
     /// Returns the new base on the first call after [`Log::restart`], and `None` otherwise.
     pub(super) fn take_restart(&mut self) -> Option<Position> {
-        std::mem::take(&mut self.restarted).then_some(self.base)
+        if !self.restarted {
+            return None;
+        }
+        self.restarted = false;
+        Some(self.base)
     }
 
     /// Adds the entries that are not in any append yet to `entries`, and records append `sequence` as in flight. If [`Log::restart`] has set a
@@ -310,10 +318,12 @@ impl Log {
     /// Evicts the oldest entries from memory until at most `bytes_max` remain. Only durable entries at or below `keep_above` are evicted.
     pub(super) fn trim(&mut self, keep_above: Index, bytes_max: usize) {
         let keep_above = keep_above.min(self.durable);
-        while self.tail_bytes > bytes_max && self.tail.front().is_some_and(|entry| entry.header.id.index <= keep_above)
+        while self.tail_bytes > bytes_max
+            && let Some(oldest) = self.tail.front()
+            && oldest.header.id.index <= keep_above
         {
-            let entry = self.tail.pop_front().expect("looked at");
-            self.tail_bytes -= bytes_of(&entry);
+            self.tail_bytes -= bytes_of(oldest);
+            self.tail.pop_front();
         }
     }
 }

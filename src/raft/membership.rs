@@ -8,8 +8,9 @@ use protocol::configuration::Configuration;
 use protocol::{Entry, EntryHeader, EntryId, EntryKind, Incarnation, Index, NodeId, Sequence};
 
 use super::progress::Progress;
-use super::ready::{ChangeRefused, Proposal, ProposeError};
+use super::ready::{ChangeRefused, Proposal, ProposeError, Settings};
 use super::{Raft, Role, quorum};
+use crate::safety::pair;
 
 /// The configurations in the log, starting with the newest one that is known to be committed.
 #[derive(Clone, Debug)]
@@ -116,43 +117,9 @@ impl Raft {
         self.membership.committed(self.applied)
     }
 
-    /// Leader: whether this learner is not sidelined, and its log is at most about a second behind the leader's.
-    pub fn is_in_sync(&self, now: Time, member: NodeId) -> bool {
-        self.in_sync_since(now, member).is_some()
-    }
-
-    /// Leader: whether this learner has been in sync for a whole election timeout.
-    pub fn has_caught_up(&self, now: Time, member: NodeId) -> bool {
-        self.has_been_in_sync(now, member, self.settings.tuning.election_timeout_min)
-    }
-
-    /// Leader: whether this learner has been in sync for the whole of `span`.
-    pub fn has_been_in_sync(&self, now: Time, member: NodeId, span: Span) -> bool {
-        self.in_sync_since(now, member).is_some_and(|since| now.since(since) >= span)
-    }
-
-    fn in_sync_since(&self, now: Time, member: NodeId) -> Option<Time> {
-        self.progress_of(member).filter(|_| !self.is_sidelined(now, member))?.near_since
-    }
-
-    /// Leader: whether this member has not replied within the given timeout.
-    pub fn is_silent(&self, now: Time, member: NodeId, timeout: Span) -> bool {
-        self.progress_of(member).is_some_and(|peer| now.since(peer.contacted) >= timeout)
-    }
-
-    /// Leader: the last index that this member has acknowledged as durable. Returns 0 if there is none, or if this node is not the leader.
-    pub fn acknowledged_by(&self, member: NodeId) -> Index {
-        self.progress_of(member).map_or(Index(0), |peer| peer.matched)
-    }
-
-    pub(super) fn progress_of(&self, member: NodeId) -> Option<&Progress> {
-        let Role::Leader(leader) = &self.role else { return None };
-        leader.peers.iter().find(|peer| peer.id == member)
-    }
-
-    /// Leader: records which learners are close to the end of the log.
+    /// Leader: records which learners are close to the end of the log, and so could be promoted (thesis 4.2.1).
     pub(super) fn check_learners(&mut self, now: Time) {
-        let (last, commit) = (self.log.last().index, self.commit);
+        let last = self.log.last().index;
         let Role::Leader(leader) = &mut self.role else { return };
         if leader.peers.iter().all(|peer| peer.votes) {
             return;
@@ -161,9 +128,14 @@ impl Raft {
             leader.pace = Pace { at: now, last, before: leader.pace.last };
         }
         // A new leader's first sample precedes the start of its term.
-        let near = leader.pace.before.max(leader.term_start).min(commit);
+        let near = leader.pace.before.max(leader.term_start).min(self.commit);
         for peer in leader.peers.iter_mut().filter(|peer| !peer.votes) {
-            peer.near_since = (peer.matched >= near && peer.follows_closely()).then(|| peer.near_since.unwrap_or(now));
+            let is_near = peer.matched >= near && peer.follows_closely();
+            if is_near {
+                peer.near_since.get_or_insert(now);
+            } else {
+                peer.near_since = None;
+            }
         }
     }
 
@@ -178,11 +150,15 @@ impl Raft {
         if !self.is_leader() {
             return Err(ChangeRefused::NotLeader { leader: self.leader() });
         }
-        let is_settled = self.has_committed_in_own_term();
-        if !is_settled || !self.is_configuration_committed() {
+        // The majorities of two configurations overlap only if they differ in one voter, so changes go one at a time.
+        if !self.is_configuration_committed() {
             return Err(ChangeRefused::Busy);
         }
-        self.fit_pairing(&mut configuration)?;
+        // An earlier leader's change, which this log lacks, could still be committed until an entry of this term is.
+        if !self.has_committed_in_own_term() {
+            return Err(ChangeRefused::Busy);
+        }
+        pair::check_change(self, &mut configuration)?;
         self.append_configuration(now, configuration)
     }
 
@@ -192,13 +168,17 @@ impl Raft {
         now: Time,
         configuration: Configuration,
     ) -> Result<EntryId, ChangeRefused> {
-        let (current, own) = (self.configuration(), (self.settings.id, self.settings.incarnation));
+        let current = self.configuration();
+        let Settings { id: own, incarnation, .. } = self.settings;
         assert!(configuration.is_sound() && configuration.places() <= limits::MEMBERS_MAX, "{configuration:?}");
         assert!(
             voters_changed(current, &configuration) <= 1,
             "one voter at a time: {configuration:?} after {current:?}"
         );
-        assert!(configuration.is_voter(own.0) && configuration.names(own.0, own.1), "a leader does not remove itself");
+        assert!(
+            configuration.is_voter(own) && configuration.names(own, incarnation),
+            "a leader does not remove itself"
+        );
         let mut body = Vec::with_capacity(configuration.encoded_len());
         configuration.encode(&mut body);
         let is_growth = current.voters.len() == 1 && configuration.voters.len() == 2;
@@ -209,19 +189,11 @@ impl Raft {
             ProposeError::NotLeader { leader } => ChangeRefused::NotLeader { leader },
         })?;
         self.membership.push(id.index, Arc::new(configuration), is_growth);
-        if let (true, Role::Leader(leader)) = (is_growth, &mut self.role) {
+        if is_growth && let Role::Leader(leader) = &mut self.role {
             leader.withheld = id.index;
         }
         self.reconfigure(now);
         Ok(id)
-    }
-
-    /// Whether this node is meant to become a voter, but its promotion is not known to be committed yet (C-32).
-    pub fn awaits_vote(&self) -> bool {
-        let (id, incarnation) = (self.settings.id, self.settings.incarnation);
-        let committed = self.committed_configuration();
-        let learner = committed.learners.iter().find(|learner| learner.member.id == id);
-        !committed.names(id, incarnation) || learner.is_some_and(|learner| learner.is_to_vote || self.is_voter())
     }
 
     /// Whether this node is a voter in the configuration in force.
@@ -279,7 +251,8 @@ impl Raft {
 
     /// Leader: rebuilds the peer list for a new configuration, keeping the progress of the members that remain.
     pub(super) fn reconfigure(&mut self, now: Time) {
-        let (configuration, last) = (self.configuration().clone(), self.log.last().index);
+        let configuration = self.configuration().clone();
+        let last = self.log.last().index;
         let own = self.settings.id;
         let Role::Leader(leader) = &mut self.role else { return };
         if leader.peers.iter().all(|peer| peer.votes) {
@@ -295,7 +268,11 @@ impl Raft {
             };
             leader.peers.push(Progress { votes: configuration.is_voter(member.id), ..progress });
         }
-        leader.transfer.take_if(|transfer| !configuration.is_voter(transfer.to));
+        if let Some(transfer) = leader.transfer
+            && !configuration.is_voter(transfer.to)
+        {
+            leader.transfer = None;
+        }
     }
 }
 

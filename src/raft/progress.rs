@@ -6,25 +6,27 @@ use base::time::{Span, Time};
 use protocol::message::Capacity;
 use protocol::{Chain, Entry, EntryId, Incarnation, Index, NodeId, Round};
 
-use super::fitness::{Lag, Pauses};
-use super::pacing::Pacing;
+use crate::liveness::lag::{Lag, Pauses};
+use crate::liveness::pacing::Pacing;
 
-/// The replication progress of one follower. Invariant: `matched < next`.
+/// The replication progress of one follower. The driver can read the public fields, through [`Raft::peers`](crate::Raft::peers).
+///
+/// Invariant: `matched < next`.
 #[derive(Clone, Debug)]
-pub(super) struct Progress {
-    pub(super) id: NodeId,
+pub struct Progress {
+    pub id: NodeId,
     /// The follower's disk id. The progress is valid only for that data directory.
     pub(super) incarnation: Incarnation,
     /// The follower counts towards a majority.
-    pub(super) votes: bool,
+    pub votes: bool,
     /// The highest index known to be durable on the follower and to match the leader's log.
-    pub(super) matched: Index,
+    pub matched: Index,
     /// The leader's round when `matched` last rose.
     pub(super) matched_in: Round,
-    /// The follower has lost entries that it had acknowledged (C-78).
-    pub(super) is_rolled_back: bool,
+    /// The follower has lost entries that it had acknowledged in this term, and has not connected again since (C-78).
+    pub is_rolled_back: bool,
     /// The follower's last reply said that this leader lacks its settled entries (C-284).
-    pub(super) has_refuted: bool,
+    pub has_refuted: bool,
     /// The next entry to send.
     pub(super) next: Index,
     pub(super) state: State,
@@ -42,23 +44,23 @@ pub(super) struct Progress {
     /// When to send the commit index in a message without entries. `Time::NEVER` if the follower already has it.
     pub(super) commit_notice_at: Time,
     /// When the follower was last in contact in this term (CheckQuorum).
-    pub(super) contacted: Time,
+    pub contacted: Time,
     /// How long the follower's last sync took, as of its last reply.
-    pub(super) sync_time: Span,
+    pub sync_time: Span,
     /// When the follower last made progress, by acknowledging a new entry or fetching part of a snapshot.
-    pub(super) advanced: Time,
-    pub(super) lag: Lag,
-    pub(super) pauses: Pauses,
+    pub advanced: Time,
+    pub lag: Lag,
+    pub pauses: Pauses,
     /// The id and chain value of the last entry sent, or of the entry known to precede `next`. The next AppendEntries needs this chain value.
     pub(super) sent: Option<(EntryId, Chain)>,
     /// Old entries read back from the log for this follower.
     pub(super) fetched: VecDeque<Entry>,
     /// A read of old entries is in flight.
-    pub(super) fetching: bool,
+    pub fetching: bool,
     /// The time since which this learner has kept up with the leader's log.
-    pub(super) near_since: Option<Time>,
+    pub near_since: Option<Time>,
     /// The capacity that the follower last reported, or `None` if it has reported none in this term.
-    pub(super) capacity: Option<Capacity>,
+    pub capacity: Option<Capacity>,
 }
 
 /// How the leader replicates to a follower. The states are named as in etcd.
@@ -106,8 +108,10 @@ impl Window {
 
     /// Removes the messages that an acknowledgement of `matched` covers.
     pub(super) fn free(&mut self, matched: Index) {
-        while self.messages.front().is_some_and(|(last, _)| *last <= matched) {
-            let (_, bytes) = self.messages.pop_front().expect("looked at");
+        while let Some(&(last, bytes)) = self.messages.front()
+            && last <= matched
+        {
+            self.messages.pop_front();
             self.bytes -= bytes;
         }
     }
@@ -123,7 +127,8 @@ impl Window {
 
 impl Progress {
     /// Whether the logs match, so that new entries are sent as soon as they are appended.
-    pub(super) fn follows_closely(&self) -> bool {
+    #[inline]
+    pub fn follows_closely(&self) -> bool {
         matches!(self.state, State::Replicate(_))
     }
 
@@ -229,7 +234,8 @@ impl Progress {
     pub(super) fn acknowledge(&mut self, now: Time, matched: Index, base: Index) -> bool {
         let news = matched > self.matched;
         if news {
-            (self.matched, self.advanced) = (matched, now);
+            self.matched = matched;
+            self.advanced = now;
         }
         match &mut self.state {
             State::Replicate(window) => {

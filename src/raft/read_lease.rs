@@ -14,6 +14,7 @@ use protocol::message::AppendReply;
 
 use super::{Raft, Role, quorum};
 use crate::limits;
+use crate::safety::pair;
 
 /// How many times per lease span the leader may ask followers to renew their promise not to vote. The leader remembers only this many
 /// requests, because the promises for older requests have already expired.
@@ -46,9 +47,11 @@ impl ReadLease {
         if is_due {
             self.asked.rotate_right(1);
             self.asked[0] = Some((next, now));
-            (self.is_wanted, self.next_check) = (false, now + interval);
+            self.is_wanted = false;
+            self.next_check = now + interval;
         } else if now >= self.next_check {
-            self.next_check = if age.is_some_and(|age| age + interval < span) { now + interval } else { Time::NEVER };
+            let outlasts_next_check = age.is_some_and(|age| age + interval < span);
+            self.next_check = if outlasts_next_check { now + interval } else { Time::NEVER };
         }
         is_due
     }
@@ -63,7 +66,10 @@ impl ReadLease {
     pub(super) fn reliable_until(&self, reply: &AppendReply, span: Span) -> Option<Time> {
         let (_, begun) = self.asked.iter().flatten().find(|(round, _)| *round <= reply.round)?;
         let promised = Span::micros(reply.lease_span_us.min(span.as_micros()));
-        (promised > Span::ZERO).then(|| *begun + Span(promised.0 * limits::READ_LEASE_RELIED_PERCENT / 100))
+        if promised == Span::ZERO {
+            return None;
+        }
+        Some(*begun + Span(promised.0 * limits::READ_LEASE_RELIED_PERCENT / 100))
     }
 }
 
@@ -107,9 +113,10 @@ impl Raft {
     /// Follower: promises not to vote for the next `asked_us` microseconds, and returns the span actually promised. The promise is capped at the
     /// span stored on disk, because after a restart the node waits only that long before it votes.
     pub(super) fn promise(&mut self, now: Time, asked_us: u64) -> u64 {
-        // The holder of a ticket waits for its promises to end, so it must not renew them (C-382).
-        let stored = if self.pair.ticket.is_some() { 0 } else { self.durable_hard_state.lease_span_us };
-        let span_us = asked_us.min(stored).min(self.lease_span().as_micros());
+        if pair::holds_ticket(self) {
+            return 0;
+        }
+        let span_us = asked_us.min(self.durable_hard_state.lease_span_us).min(self.lease_span().as_micros());
         if span_us > 0 {
             self.timers.promised_until = self.timers.promised_until.max(now + Span::micros(span_us));
         }

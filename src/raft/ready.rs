@@ -266,7 +266,7 @@ pub struct Append {
     /// The new base of the log once this append is durable. Segments that hold no later entry may then be deleted. A durable snapshot on
     /// this node ends at or after this position (C-5).
     pub compact: Option<Position>,
-    /// The value of [`Raft::is_refusing`](super::Raft::is_refusing), if it has changed (C-284).
+    /// The value of [`is_refusing`](crate::safety::rollbacks::is_refusing), if it has changed (C-284).
     pub refusal: Option<bool>,
     /// Messages to send once this append is durable.
     pub waiting: Vec<Envelope>,

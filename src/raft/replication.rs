@@ -1,4 +1,4 @@
-//! Log replication: sending entries as a leader, accepting them as a follower, and committing them (paper sections 5.3 and 5.4).
+//! Log replication: sending entries as a leader, and accepting them as a follower (paper section 5.3).
 
 use base::time::{Span, Time};
 use protocol::message::{AppendEntries, AppendReply, Attachment, DigestCheck, Message, RejectHint};
@@ -8,7 +8,9 @@ use protocol::{
 
 use super::progress::{Progress, State};
 use super::ready::{LogReadRequest, LogReadResponse, LogReadResult, Proposal, ProposeError, ReadPurpose};
-use super::{Follower, Raft, Role, membership, quorum};
+use super::{Follower, Raft, Role, membership};
+use crate::LastSync;
+use crate::safety::{digests, pair, rollbacks};
 
 /// The size of an entry excluding its body, in bytes.
 pub(super) const HEADER_BYTES: usize = 64;
@@ -60,7 +62,7 @@ impl Raft {
         // counts.
         let undurable = self.log.undurable_bytes();
         leader.uncommitted_bytes.max(undurable) < self.settings.tuning.uncommitted_bytes_max
-            && undurable < self.undurable_bytes_max
+            && undurable < self.space.undurable_bytes_max
             && leader.transfer.is_none()
     }
 
@@ -76,10 +78,8 @@ impl Raft {
             return;
         }
         self.begin_round_if_due(now);
-        self.update_capacities(now);
-        self.compare_if_due(now);
-        let members = self.followers().count();
-        for position in 0..members {
+        digests::compare_if_due(self, now);
+        for position in 0..self.peers().len() {
             let Role::Leader(leader) = &mut self.role else { unreachable!("nothing here ends the leadership") };
             let mut progress =
                 std::mem::replace(&mut leader.peers[position], Progress::new(NodeId(0), Incarnation(0), Index(0), now));
@@ -94,29 +94,29 @@ impl Raft {
     /// the message is derived from `progress.next`, so all entries of a batch travel together.
     fn replicate_to(&mut self, now: Time, progress: &mut Progress) {
         let Role::Leader(leader) = &self.role else { return };
-        let (round, heartbeat_round) = (leader.round, leader.heartbeat_round);
+        let round = leader.round;
+        let heartbeat_round = leader.heartbeat_round;
         // The consistency check needs the entry before `next`. Once that is compacted, only a snapshot helps (paper 7).
         if progress.next.previous() < self.base_for(progress) && !matches!(progress.state, State::Snapshot { .. }) {
             self.need_snapshot(now, progress);
         }
-        let round_due = progress.sent_round < if progress.is_asked { round } else { leader.broadcast_round };
+        let round_to_send = if progress.is_asked { round } else { leader.broadcast_round };
+        let round_due = progress.sent_round < round_to_send;
         let is_heartbeat_due = progress.sent_round < heartbeat_round;
-        let is_paused = self.is_paused(progress) || self.withholds_entries();
+        let is_paused = self.is_paused(progress) || rollbacks::withholds_entries(self);
         let notice_due = progress.commit_notice_due(now, self.commit, self.settings.tuning.commit_notice);
-        let message = match &progress.state {
+        let append = match &progress.state {
             // The logs may differ before `next`, and a stream of entries would then be rejected whole. One probe at a
             // time finds the last common entry (paper section 5.3). A repeated probe has no entries, because the first
             // may still be on its way.
             State::Probe { outstanding, .. } => {
                 let first = outstanding.is_none();
                 let repeat = outstanding.is_some_and(|sent| sent < heartbeat_round);
-                let probe = if first || repeat { self.build_append(progress, first && !is_paused) } else { None };
-                // While the probe is in flight or waits for a log read, heartbeats keep the follower from campaigning (C-12).
-                probe.or_else(|| round_due.then(|| self.heartbeat(progress)))
+                if first || repeat { self.build_append(progress, first && !is_paused) } else { None }
             }
             State::Snapshot { .. } => {
                 self.offer_snapshot(progress);
-                round_due.then(|| self.heartbeat(progress))
+                None
             }
             // The logs match, so entries are sent without waiting for replies (thesis 10.2.2), as far as the window
             // allows.
@@ -124,17 +124,26 @@ impl Raft {
                 let full = window.is_full(self.settings.tuning.inflight_messages_max, self.window_bytes(progress));
                 let may_send = !full && !is_paused && !progress.pacing.is_backlogged();
                 let lacks = may_send && progress.next <= self.log.last().index;
-                let must_send = round_due || notice_due;
-                let entries = if lacks { self.build_append(progress, true) } else { None };
+                let mut append = None;
+                if lacks {
+                    append = self.build_append(progress, true);
+                }
                 // An AppendEntries without entries still checks the previous entry, so a lost message is detected.
-                entries
-                    .or_else(|| if must_send { self.build_append(progress, false) } else { None })
-                    .or_else(|| round_due.then(|| self.heartbeat(progress)))
+                if append.is_none() && (round_due || notice_due) {
+                    append = self.build_append(progress, false);
+                }
+                append
             }
         };
-        let Some(mut message) = message else { return };
-        message.digest = self.digest_for(progress.id);
-        (progress.sent_round, progress.sent_commit) = (round, progress.sent_commit.max(message.commit));
+        let mut message = match append {
+            Some(append) => append,
+            // A follower that waits for a probe, a log read or a snapshot must not campaign meanwhile (C-12).
+            None if round_due => self.heartbeat(progress),
+            None => return,
+        };
+        message.digest = digests::check_for(self, progress.id);
+        progress.sent_round = round;
+        progress.sent_commit = progress.sent_commit.max(message.commit);
         if !message.heartbeat {
             self.note_sent(now, progress, &message);
         }
@@ -224,29 +233,13 @@ impl Raft {
 
     /// The entries for one message, starting at the follower's `next`. They come from the in-memory tail or from an earlier log read.
     fn entries_for(&mut self, progress: &Progress) -> Vec<Entry> {
-        let (mut entries, mut bytes) = (self.spare(), 0);
-        let mut next = progress.next;
-        let mut take = |entry: &Entry| {
-            let size = HEADER_BYTES + entry.body.len();
-            let fits = entries.is_empty() || bytes + size <= self.settings.tuning.append_bytes_max;
-            if fits {
-                bytes += size;
-                entries.push(entry.clone());
-            }
-            fits
-        };
-        while let Some(entry) = self.log.entry(next) {
-            if !take(entry) {
-                return entries;
-            }
-            next = next.next();
-        }
-        if next == progress.next {
-            for entry in progress.fetched.iter().filter(|entry| entry.header.id.index >= progress.next) {
-                if !take(entry) {
-                    break;
-                }
-            }
+        let mut entries = self.spare();
+        let bytes_max = self.settings.tuning.append_bytes_max;
+        if self.log.entry(progress.next).is_some() {
+            fill(&mut entries, (progress.next.0..).map_while(|index| self.log.entry(Index(index))), bytes_max);
+        } else {
+            let fetched = progress.fetched.iter().filter(|entry| entry.header.id.index >= progress.next);
+            fill(&mut entries, fetched, bytes_max);
         }
         entries
     }
@@ -291,19 +284,21 @@ impl Raft {
             ReadPurpose::Apply => self.old_entries_to_apply(entries),
             ReadPurpose::Peer(peer) => {
                 let Role::Leader(leader) = &mut self.role else { return };
-                let Some(progress) = leader.progress(peer).filter(|_| current) else { return };
-                progress.fetched(entries);
+                if current && let Some(progress) = leader.progress(peer) {
+                    progress.fetched(entries);
+                }
             }
         }
     }
 
     /// Leader: handles a follower's AppendReply.
     pub(super) fn append_answered(&mut self, now: Time, from: NodeId, reply: AppendReply) {
-        let (last, log) = (self.log.last(), &self.log);
-        let Some(base) = self.progress_of(from).map(|peer| self.base_for(peer)) else { return };
+        let last = self.log.last();
+        let Some(base) = self.peer(from).map(|peer| self.base_for(peer)) else { return };
         let span = self.lease_span();
         let Role::Leader(leader) = &mut self.role else { return };
-        let (round, promised_until) = (leader.round, leader.read_lease.reliable_until(&reply, span));
+        let round = leader.round;
+        let promised_until = leader.read_lease.reliable_until(&reply, span);
         let is_sole_voter = leader.voters().next().is_none();
         let Some(progress) = leader.progress(from) else { return };
         if reply.round > round || reply.matched > last.index {
@@ -325,7 +320,7 @@ impl Raft {
         // Replies may be repeated or overtaken, so a follower's marks only ever rise.
         progress.echoed = progress.echoed.max(reply.round);
         progress.promised_until = progress.promised_until.max(promised_until);
-        progress.is_rolled_back |= progress.is_rollback(&reply);
+        progress.is_rolled_back |= rollbacks::shows_rollback(progress, &reply);
         let news = progress.acknowledge(now, reply.matched, base);
         progress.pacing.answered(now, progress.echoed, progress.matched, self.settings.tuning.heartbeat);
         progress.lag.update(now, progress.matched, self.commit);
@@ -342,7 +337,7 @@ impl Raft {
             };
             if current {
                 // The hint skips a whole term of conflicting entries, instead of one per round trip (paper 5.3).
-                let common = log.last_at_most(hint.index, hint.term);
+                let common = self.log.last_at_most(hint.index, hint.term);
                 progress.probe(common.index.next().min(rejected.max(Index(1))));
             }
         }
@@ -350,55 +345,15 @@ impl Raft {
             self.commit_by_quorum();
         }
         self.confirm_reads(now);
-        self.digest_answered(now, from, &reply);
-    }
-
-    /// Leader: commits up to the highest index that is durable on a majority, if that entry is of the current term (paper section 5.4.2).
-    pub(super) fn commit_by_quorum(&mut self) {
-        // The leader counts like any voter, with what it has synced. It sends entries before that (thesis 10.2.1).
-        let durable = self.log.durable();
-        let Role::Leader(leader) = &mut self.role else { return };
-        let on_majority = quorum::committed_with(durable, leader.voters().map(|peer| peer.matched));
-        // An entry of an earlier term can be replaced although a majority has it, because a node with a later last
-        // term may still win (paper figure 8). An entry of this term rules that out, and commits all before it.
-        let own_term_from = leader.term_start;
-        if on_majority < own_term_from || on_majority <= self.commit {
-            return;
-        }
-        assert!(
-            on_majority < leader.term_start || self.log.term_at(on_majority) == Some(self.hard_state.term),
-            "after the term's start, entries are of the term"
-        );
-        self.commit_up_to(on_majority);
-        self.refusal.end();
-        self.note_own_commit();
-    }
-
-    /// Leader: whether too few followers have acknowledged new entries, so that syncing the leader's own log would not commit anything.
-    pub fn waits_for_followers(&self) -> bool {
-        let Role::Leader(leader) = &self.role else { return false };
-        let last = self.log.last().index;
-        let on_majority = quorum::committed_with(last, leader.voters().map(|peer| peer.matched));
-        last > self.commit && on_majority <= self.commit && !self.withholds_entries()
+        digests::answered(self, now, from, &reply);
     }
 
     /// Leader: sends the commit index to `node` without the usual delay, because a client there waits for it. Returns whether a message is due.
     pub fn announce_commit(&mut self, node: NodeId) -> bool {
         let Role::Leader(leader) = &mut self.role else { return false };
-        leader.peers.iter_mut().find(|peer| peer.id == node).map(|peer| peer.commit_notice_at = Time(0)).is_some()
-    }
-
-    /// Sets the commit index to `index`. On a leader, this frees capacity for new proposals.
-    pub(super) fn commit_up_to(&mut self, index: Index) {
-        if index > self.log.durable() {
-            base::mark!("raft: committed by the others before the own sync");
-        }
-        self.commit = index;
-        let Role::Leader(leader) = &mut self.role else { return };
-        while leader.uncommitted.front().is_some_and(|(uncommitted, _)| *uncommitted <= index) {
-            let (_, bytes) = leader.uncommitted.pop_front().expect("looked at");
-            leader.uncommitted_bytes -= bytes;
-        }
+        let Some(progress) = leader.progress(node) else { return false };
+        progress.commit_notice_at = Time(0);
+        true
     }
 
     /// Recognises `from` as the leader of the current term. Returns false and stops this node if the term already has a different leader.
@@ -431,15 +386,16 @@ impl Raft {
     }
 
     fn follow_append(&mut self, now: Time, from: NodeId, append: &AppendEntries) {
-        if !self.accept_leader(now, from) {
+        let is_accepted = self.accept_leader(now, from);
+        if !is_accepted {
             return;
         }
-        self.receive_digest(append);
+        digests::receive(self, append);
         if !append.heartbeat {
             match self.accept(now, append) {
                 Accepted::Matched(index) => {
                     self.note_matched(index);
-                    self.end_refusal_if_shared(append);
+                    rollbacks::end_refusal_if_shared(self, append);
                 }
                 Accepted::Rejected(hint) => {
                     let Role::Follower(follower) = &mut self.role else { unreachable!("follows since above") };
@@ -452,18 +408,16 @@ impl Raft {
         let Role::Follower(follower) = &mut self.role else { unreachable!("follows since above") };
         follower.has_timeout_now = false; // the leader is still leading
         if !append.heartbeat {
-            (follower.leader_commit, follower.needs_snapshot) = (append.commit, false);
+            follower.leader_commit = append.commit;
+            follower.needs_snapshot = false;
         }
         if append.round > follower.round {
             follower.round = append.round;
             follower.asked_span_us = follower.asked_span_us.max(append.lease_span_us);
         }
-        // Entries after the verified ones may be an old leader's, so the commit index stops there (C-11, T-37).
-        let verified = follower.matched;
-        self.commit = self.commit.max(append.commit.min(verified));
-        self.heard_commit = self.heard_commit.max(append.commit);
+        self.follow_commit(append.commit);
         self.end_backoff_if_settled();
-        self.note_leader_commit(append);
+        pair::note_leader_commit(self, append);
         if append.lease_span_us > 0 {
             self.store_lease_span();
         }
@@ -496,7 +450,7 @@ impl Raft {
             }
         }
         // Equal ids with different hashes cannot come from Raft, only from a damaged or replaced disk (C-8).
-        if self.log.chain_at(previous.index).is_some_and(|chain| chain != append.previous_chain) {
+        if self.log.is_chain_different(previous.index, append.previous_chain) {
             return Accepted::Impossible(format!("chains differ at {previous:?}: one of the logs is damaged"));
         }
         if !continues(append, self.hard_state.term) || !membership::are_valid(&append.entries) {
@@ -518,7 +472,7 @@ impl Raft {
             let id = entry.header.id;
             match self.log.term_at(id.index) {
                 Some(term) if term == id.term => {
-                    if self.log.chain_at(id.index).is_some_and(|chain| chain != entry.header.chain) {
+                    if self.log.is_chain_different(id.index, entry.header.chain) {
                         return Err(format!("chains differ at {id:?}: one of the logs is damaged"));
                     }
                 }
@@ -546,24 +500,27 @@ impl Raft {
 
     /// Follower: builds at most one reply from its current state. The reply requires only the term to be durable (C-12).
     pub(super) fn reply_to_leader(&mut self, now: Time) {
-        if self.durable_hard_state.term != self.hard_state.term {
+        if !self.is_term_durable() {
             return;
         }
         let durable = self.log.durable();
-        let (queue_us, sync_us) = self.disk_us;
+        let LastSync { queue_us, sync_us, .. } = self.last_sync;
         let Role::Follower(follower) = &mut self.role else { return };
         let Some(leader) = follower.leader else { return };
         // The leader counts this index towards a majority, so it must survive a crash, and be the leader's own entry.
         let matched = durable.min(follower.matched);
-        let has_news = (follower.round, matched) != (follower.reported_round, follower.reported_matched);
-        if !std::mem::take(&mut follower.repeats_reply) && !has_news && follower.reject.is_none() {
+        let has_news = follower.round != follower.reported_round || matched != follower.reported_matched;
+        if !has_news && !follower.repeats_reply && follower.reject.is_none() {
             return;
         }
-        (follower.reported_round, follower.reported_matched) = (follower.round, matched);
-        let (round, reject) = (follower.round, follower.reject.take());
+        let round = follower.round;
+        follower.repeats_reply = false;
+        follower.reported_round = round;
+        follower.reported_matched = matched;
+        let reject = follower.reject.take();
         let asked_span_us = std::mem::take(&mut follower.asked_span_us);
         let lease_span_us = self.promise(now, asked_span_us);
-        let attachment = self.digest_to_report().unwrap_or(Attachment::Capacity(self.capacities.own));
+        let attachment = digests::to_report(self).unwrap_or(Attachment::Capacity(self.space.own));
         let reply = AppendReply { round, lease_span_us, matched, reject, queue_us, sync_us, attachment };
         self.send(leader, Message::AppendReply(reply));
     }
@@ -587,15 +544,31 @@ enum Accepted {
     Impossible(String),
 }
 
+/// Adds the first of the `available` entries to a message, and as many further ones as fit into `bytes_max`.
+fn fill<'a>(entries: &mut Vec<Entry>, available: impl Iterator<Item = &'a Entry>, bytes_max: usize) {
+    let mut bytes = 0;
+    for entry in available {
+        bytes += HEADER_BYTES + entry.body.len();
+        if bytes > bytes_max && !entries.is_empty() {
+            return;
+        }
+        entries.push(entry.clone());
+    }
+}
+
 /// Whether the entries are a valid continuation of the previous entry: there is no gap, the terms never decrease and never exceed the leader's
 /// term, and each chain value follows from the one before (C-8).
 fn continues(append: &AppendEntries, leader_term: Term) -> bool {
-    let (mut before, mut chain) = (append.previous, append.previous_chain);
-    append.entries.iter().all(|entry| {
-        let id = entry.header.id;
-        let fits = id.index == before.index.next() && id.term >= before.term && id.term <= leader_term;
-        let whole = fits && entry.header.chain == entry.header.chain_after(chain);
-        (before, chain) = (id, entry.header.chain);
-        whole
-    })
+    let mut before = append.previous;
+    let mut chain = append.previous_chain;
+    for Entry { header, .. } in &append.entries {
+        let has_next_index = header.id.index == before.index.next();
+        let has_valid_term = header.id.term >= before.term && header.id.term <= leader_term;
+        if !has_next_index || !has_valid_term || header.chain != header.chain_after(chain) {
+            return false;
+        }
+        before = header.id;
+        chain = header.chain;
+    }
+    true
 }

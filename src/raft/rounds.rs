@@ -25,8 +25,16 @@ pub(super) enum Reader {
 pub(super) struct Reads {
     /// Reads that have arrived since the last round began.
     pub(super) arrived: Vec<Reader>,
-    /// Reads whose round has begun, each with that round and the commit index at its start.
-    pub(super) waiting: VecDeque<(Round, Index, Reader)>,
+    /// Reads whose round has begun, oldest first.
+    waiting: VecDeque<WaitingRead>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct WaitingRead {
+    round: Round,
+    /// The commit index at the start of that round.
+    index: Index,
+    reader: Reader,
 }
 
 /// A follower's reads, for which it requests a read index from the leader.
@@ -77,10 +85,12 @@ impl Leader {
     /// follower would cost two messages and a wake-up. Safety depends on none of this.
     fn wait_for_asked(&self) -> Option<Span> {
         let asked = self.voters().filter(|peer| peer.is_asked).count();
-        let are_enough = 1 + asked >= quorum::majority(1 + self.voters().count());
+        if 1 + asked < quorum::majority(1 + self.voters().count()) {
+            return None;
+        }
         // With its own round trip, a voter that has become slow would always be in time.
         let round_trip = self.voters().filter_map(|peer| peer.pacing.round_trip()).min().unwrap_or(Span::ZERO);
-        are_enough.then(|| round_trip.times(limits::ASKED_ROUND_TRIPS).max(Span::millis(limits::ASKED_WAIT_MS_MIN)))
+        Some(round_trip.times(limits::ASKED_ROUND_TRIPS).max(Span::millis(limits::ASKED_WAIT_MS_MIN)))
     }
 }
 
@@ -118,10 +128,12 @@ impl Raft {
     pub(super) fn refuse_all_reads(&mut self) {
         let tokens: Vec<u64> = match &mut self.role {
             Role::Leader(Leader { reads, .. }) => {
-                let readers = reads.arrived.drain(..).chain(reads.waiting.drain(..).map(|(_, _, reader)| reader));
-                readers
-                    .filter_map(|reader| if let Reader::Local(token) = reader { Some(token) } else { None })
-                    .collect()
+                let readers = reads.arrived.drain(..).chain(reads.waiting.drain(..).map(|read| read.reader));
+                let token_of = |reader| match reader {
+                    Reader::Local(token) => Some(token),
+                    Reader::Peer(..) => None,
+                };
+                readers.filter_map(token_of).collect()
             }
             Role::Follower(follower) => follower.forwarded.give_up(),
             Role::PreCandidate(_) | Role::Candidate(_) => Vec::new(),
@@ -146,20 +158,26 @@ impl Raft {
     /// A request shows that its sender was in this term after its reads had arrived, which is all that an echo shows.
     /// The request may be old, so it confirms no other reads.
     fn grant_requests_of_voters(&mut self, now: Time) {
+        if self.majority() > 2 {
+            return;
+        }
         let Role::Leader(leader) = &mut self.role else { return };
         let mut arrived = std::mem::take(&mut leader.reads.arrived);
-        arrived.retain(|&reader| {
-            let Reader::Peer(from, disk, _) = reader else { return true };
-            let is_voter = self.configuration().is_voter(from) && self.counts(from, disk);
-            let is_confirmed = is_voter && self.majority() <= 2;
-            if is_confirmed {
+        for &reader in &arrived {
+            if self.is_from_voter(reader) {
                 self.grant(now, reader, self.commit);
             }
-            !is_confirmed
-        });
+        }
+        arrived.retain(|&reader| !self.is_from_voter(reader));
         if let Role::Leader(leader) = &mut self.role {
             leader.reads.arrived = arrived;
         }
+    }
+
+    /// Whether the request comes from another voter, on the disk that the configuration lists for it.
+    fn is_from_voter(&self, reader: Reader) -> bool {
+        let Reader::Peer(from, disk, _) = reader else { return false };
+        self.configuration().is_voter(from) && self.counts(from, disk)
     }
 
     /// Handles the leader's ReadIndex reply. A stale reply matches no read, because the request id `context` is unique within this process,
@@ -188,8 +206,9 @@ impl Raft {
         if may_grant {
             self.grant_requests_of_voters(now);
         }
-        let (heartbeat, timeout) = (self.settings.tuning.heartbeat, self.settings.tuning.election_timeout_min);
-        let (commit, span) = (self.commit, self.lease_span());
+        let timeout = self.settings.tuning.election_timeout_min;
+        let commit = self.commit;
+        let span = self.lease_span();
         let Role::Leader(leader) = &mut self.role else { return };
         let heartbeat_due = now >= leader.heartbeat_at;
         let reads_due = may_grant && !leader.reads.arrived.is_empty() && leader.reads.waiting.is_empty();
@@ -211,18 +230,21 @@ impl Raft {
             let confirmed = quorum::committed_with(leader.round, leader.voters().map(|peer| peer.echoed));
             if confirmed > leader.confirmed_round {
                 leader.confirmed_round = confirmed;
-                let is_idle = leader.uncommitted.is_empty();
-                leader.clock.confirm(now, timeout, (!is_idle).then_some(commit));
+                let waits_at = if leader.uncommitted.is_empty() { None } else { Some(commit) };
+                leader.clock.confirm(now, timeout, waits_at);
             }
             self.timers.backoff.decay(now, timeout, leader.round, confirmed);
-            leader.peers.iter_mut().for_each(|peer| peer.pauses.update(peer.contacted));
+            for peer in &mut leader.peers {
+                peer.pauses.update(peer.contacted);
+            }
             leader.heartbeat_round = leader.round;
-            leader.heartbeat_at = now + heartbeat;
+            leader.heartbeat_at = now + self.settings.tuning.heartbeat;
         }
         // Reads wait until an entry of this term is committed, because the commit index may be stale before that (C-18, T-31).
         if may_grant {
-            let reads = &mut leader.reads;
-            reads.waiting.extend(reads.arrived.drain(..).map(|reader| (leader.round, commit, reader)));
+            for reader in leader.reads.arrived.drain(..) {
+                leader.reads.waiting.push_back(WaitingRead { round: leader.round, index: commit, reader });
+            }
         }
         self.confirm_reads(now);
     }
@@ -230,18 +252,20 @@ impl Raft {
     /// Leader: answers the reads whose round a majority has echoed.
     pub(super) fn confirm_reads(&mut self, now: Time) {
         let Role::Leader(leader) = &mut self.role else { return };
-        let Some(&(oldest, ..)) = leader.reads.waiting.front() else { return };
+        let Some(oldest) = leader.reads.waiting.front() else { return };
         let confirmed = quorum::committed_with(leader.round, leader.voters().map(|peer| peer.echoed));
-        if oldest > confirmed {
+        if oldest.round > confirmed {
             return;
         }
         // This echo has completed the majority, so these voters are the fastest.
-        leader.peers.iter_mut().for_each(|peer| peer.is_asked = peer.votes && peer.echoed >= confirmed);
+        for peer in &mut leader.peers {
+            peer.is_asked = peer.votes && peer.echoed >= confirmed;
+        }
         if confirmed == leader.round {
             leader.broadcast_at = Time::NEVER;
         }
-        while let Some((index, reader)) = self.next_confirmed(confirmed) {
-            self.grant(now, reader, index);
+        while let Some(read) = self.next_confirmed(confirmed) {
+            self.grant(now, read.reader, read.index);
         }
     }
 
@@ -259,10 +283,9 @@ impl Raft {
     }
 
     /// Removes and returns the oldest read, if its round is confirmed.
-    fn next_confirmed(&mut self, confirmed: Round) -> Option<(Index, Reader)> {
+    fn next_confirmed(&mut self, confirmed: Round) -> Option<WaitingRead> {
         let Role::Leader(leader) = &mut self.role else { return None };
-        leader.reads.waiting.front().filter(|(round, _, _)| *round <= confirmed)?;
-        leader.reads.waiting.pop_front().map(|(_, index, reader)| (index, reader))
+        leader.reads.waiting.pop_front_if(|read| read.round <= confirmed)
     }
 
     /// Follower: requests a read index for new reads, or again if the last request is two heartbeat intervals old.
@@ -304,11 +327,13 @@ pub(super) struct LogClock {
     at: Time,
     /// Time that passes after this moment is not counted.
     until: Time,
-    /// When the log last made progress, and the commit index then. Progress means that the commit index rose, or that all entries were committed.
-    moved: (Time, Index),
+    /// When the log last made progress: the commit index rose, or all entries were committed.
+    moved_at: Time,
+    /// The commit index at that time, or 0 if all entries were committed.
+    moved_to: Index,
     /// Log time does not advance beyond this value: see [`Raft::hold_log_time`].
     ceiling_ns: u64,
-    /// No time counts: see [`Raft::set_frozen`].
+    /// No time counts: see [`Raft::stop_log_time`].
     is_stopped: bool,
 }
 
@@ -323,16 +348,11 @@ impl Raft {
     }
 
     /// Stops log time in this and in any later term that this node leads, or lets it go on without catching up.
-    pub fn set_frozen(&mut self, is_frozen: bool) {
-        self.is_frozen = is_frozen;
+    pub fn stop_log_time(&mut self, is_stopped: bool) {
+        self.is_log_time_stopped = is_stopped;
         if let Role::Leader(leader) = &mut self.role {
-            leader.clock = leader.clock.stopped(is_frozen);
+            leader.clock = leader.clock.stopped(is_stopped);
         }
-    }
-
-    #[inline]
-    pub fn is_frozen(&self) -> bool {
-        self.is_frozen
     }
 }
 
@@ -344,17 +364,20 @@ impl LogClock {
     /// Starts the clock at `last`, the log time of the last entry, or at the wall clock if the log is empty.
     pub(super) fn new(now: Time, last: LogTime, log_is_empty: bool, wall: LogTime, timeout: Span) -> Self {
         let start = if log_is_empty { wall } else { last };
-        let (value_ns, until) = (start.0.saturating_mul(NS_PER_MS), now + timeout);
-        Self { value_ns, at: now, until, moved: (now, Index(0)), ceiling_ns: u64::MAX, is_stopped: false }
+        let value_ns = start.0.saturating_mul(NS_PER_MS);
+        let until = now + timeout;
+        Self { value_ns, at: now, until, moved_at: now, moved_to: Index(0), ceiling_ns: u64::MAX, is_stopped: false }
     }
 
     /// Records that a majority has confirmed a round. `waits` is the commit index if there are uncommitted entries, and `None` otherwise.
     pub(super) fn confirm(&mut self, now: Time, timeout: Span, waits: Option<Index>) {
         self.advance(now);
-        if waits.is_none_or(|commit| commit != self.moved.1) {
-            self.moved = (now, waits.unwrap_or_default());
+        let is_stuck = waits == Some(self.moved_to);
+        if !is_stuck {
+            self.moved_at = now;
+            self.moved_to = waits.unwrap_or_default();
         }
-        if now.since(self.moved.0) < timeout {
+        if now.since(self.moved_at) < timeout {
             self.until = now + timeout;
         }
     }

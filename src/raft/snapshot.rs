@@ -13,6 +13,7 @@ use super::progress::{Progress, State};
 use super::ready::{FetchSnapshot, Installed};
 use super::{Raft, Role};
 use crate::limits;
+use crate::safety::{digests, rollbacks};
 
 /// This node's snapshots, and the state of its snapshot fetch.
 #[derive(Clone, Debug, Default)]
@@ -26,7 +27,7 @@ pub(super) struct Snapshots {
     retention: Retention,
 }
 
-/// How much of the log the disk has space for (C-41).
+/// How much of the log the disk has space for (C-41b).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Retention {
     /// The last index of a snapshot that was read back. The log may be compacted up to it, even if it is the newest.
@@ -79,10 +80,17 @@ impl Snapshots {
     /// The result may equal `base` and still free segments. This happens when recovery could not verify the entries before a snapshot: it then
     /// moved the base to that snapshot, but left the older segments on disk.
     fn compaction_point(&self, base: Index, floor: Index) -> Option<Position> {
-        let older = self.ends.iter().take(self.candidates());
-        let full = self.ends.len() == limits::SNAPSHOTS_HELD_MAX;
-        let below = older.clone().rev().find(|end| end.id.index <= floor);
-        below.or_else(|| older.clone().next().filter(|_| full)).filter(|end| end.id.index >= base).copied()
+        let candidates = self.ends.range(..self.candidates());
+        let is_list_full = self.ends.len() == limits::SNAPSHOTS_HELD_MAX;
+        let point = match candidates.clone().rfind(|end| end.id.index <= floor) {
+            Some(end) => end,
+            None if is_list_full => candidates.clone().next()?,
+            None => return None,
+        };
+        if point.id.index < base {
+            return None;
+        }
+        Some(*point)
     }
 
     /// The number of snapshots up to which the log may be compacted. The newest counts only once it has been read
@@ -98,7 +106,7 @@ impl Raft {
     /// be compacted up to the previous snapshot. A snapshot that is not newer than the known ones is ignored.
     pub fn snapshot_taken(&mut self, end: Position, bytes: u64) {
         assert!(end.id.index <= self.applied, "a snapshot holds what was applied");
-        if matches!(&self.role, Role::Leader(leader) if leader.peers.iter().any(|peer| peer.matched < end.id.index)) {
+        if self.peers().iter().any(|peer| peer.matched < end.id.index) {
             base::mark!("raft: snapshot taken while a follower lags behind it");
         }
         if self.snapshots.ends.back().is_none_or(|newest| newest.id.index < end.id.index) {
@@ -113,9 +121,10 @@ impl Raft {
     /// Records that the snapshot ending at `last` is damaged. If it is the newest one, the node stops offering snapshots and postpones
     /// compacting the log up to the previous snapshot. Both resume once a new snapshot is taken.
     pub fn snapshot_damaged(&mut self, last: Index) {
-        let snapshots = &mut self.snapshots;
-        if snapshots.newest.take_if(|newest| newest.last.index == last).is_some() {
-            snapshots.ends.pop_back();
+        let Some(newest) = self.snapshots.newest else { return };
+        if newest.last.index == last {
+            self.snapshots.newest = None;
+            self.snapshots.ends.pop_back();
         }
     }
 
@@ -127,7 +136,7 @@ impl Raft {
         let index = end.id.index;
         if let Some(text) = self.contradiction(end) {
             // The file is durable, and a start would prefer it to the log.
-            self.halt_diverged(index, text);
+            digests::halt_diverged(self, index, text);
             return Installed::Ignored;
         }
         if index <= self.applied {
@@ -144,9 +153,10 @@ impl Raft {
         }
         self.cover_configurations(now, index, configuration, kept);
         self.snapshots.note(end, bytes);
-        (self.applied, self.delivered) = (index, index);
+        self.applied = index;
+        self.delivered = index;
         self.fetched.clear();
-        self.forget_digests();
+        digests::forget(self);
         self.commit_up_to(index.max(self.commit));
         // Committed entries are in the log of every leader of this or a later term.
         self.note_committed_matched();
@@ -155,14 +165,21 @@ impl Raft {
 
     /// The reason why a snapshot that ends at `end` cannot belong to the same history as the log, if there is one.
     fn contradiction(&self, Position { id, chain, .. }: Position) -> Option<String> {
-        let own = self.log.term_at(id.index);
-        if own == Some(id.term) {
-            let differs = self.log.chain_at(id.index).is_some_and(|own| own != chain);
-            differs.then(|| format!("chains differ at {id:?}: the log or the snapshot is damaged"))
-        } else if id.index <= self.commit {
-            own.map(|term| format!("the snapshot at {id:?} contradicts a committed entry of term {term}"))
-        } else {
-            self.is_leader().then(|| format!("the leader lacks committed entries that the snapshot at {id:?} contains"))
+        let is_committed = id.index <= self.commit;
+        match self.log.term_at(id.index) {
+            Some(term) if term == id.term => {
+                if self.log.is_chain_different(id.index, chain) {
+                    return Some(format!("chains differ at {id:?}: the log or the snapshot is damaged"));
+                }
+                None
+            }
+            Some(term) if is_committed => {
+                Some(format!("the snapshot at {id:?} contradicts a committed entry of term {term}"))
+            }
+            _ if !is_committed && self.is_leader() => {
+                Some(format!("the leader lacks committed entries that the snapshot at {id:?} contains"))
+            }
+            _ => None,
         }
     }
 
@@ -190,7 +207,8 @@ impl Raft {
 
     /// Follower: handles a snapshot offer, which the leader sends when it has compacted entries that this node lacks.
     pub(super) fn snapshot_offered(&mut self, now: Time, from: NodeId, offer: SnapshotOffer) {
-        if !self.accept_leader(now, from) {
+        let is_accepted = self.accept_leader(now, from);
+        if !is_accepted {
             return;
         }
         let SnapshotOffer { last, chain, .. } = offer;
@@ -198,7 +216,7 @@ impl Raft {
             return self.note_committed_matched();
         }
         if self.log.term_at(last.index) == Some(last.term) {
-            if self.log.chain_at(last.index).is_some_and(|own| own != chain) {
+            if self.log.is_chain_different(last.index, chain) {
                 return self.halt(format!("chains differ at {last:?}: one of the logs is damaged"));
             }
             // The log has the snapshot's last entry, and so all earlier ones. They are committed, since a snapshot holds only committed entries.
@@ -207,7 +225,8 @@ impl Raft {
             return;
         }
         let Role::Follower(follower) = &mut self.role else { unreachable!("follows since above") };
-        (follower.leader_commit, follower.needs_snapshot) = (follower.leader_commit.max(last.index), true);
+        follower.leader_commit = follower.leader_commit.max(last.index);
+        follower.needs_snapshot = true;
         self.heard_commit = self.heard_commit.max(last.index);
         let fetch = &mut self.snapshots.fetch;
         if !fetch.running && now >= fetch.not_before {
@@ -219,7 +238,7 @@ impl Raft {
     /// Returns the pending fetch request, but only once the term of the offer is durable. Otherwise, after a crash, the snapshot file and the log
     /// that continues from it could have a later term than the hard state.
     pub(super) fn take_fetch_request(&mut self) -> Option<FetchSnapshot> {
-        if self.durable_hard_state.term != self.hard_state.term {
+        if !self.is_term_durable() {
             return None;
         }
         self.snapshots.fetch.request.take()
@@ -233,23 +252,25 @@ impl Raft {
     }
 
     /// Leader: the index that a follower must have to do without a snapshot. One without space for the entries gets the
-    /// newest snapshot, which may fit if the state has shrunk (C-41).
+    /// newest snapshot, which may fit if the state has shrunk (C-41e).
     pub(super) fn base_for(&self, peer: &Progress) -> Index {
-        let newest = self.snapshots.newest.filter(|_| self.is_paused(peer));
-        newest.map_or(self.log.base().id.index, |newest| newest.last.index)
+        match self.snapshots.newest {
+            Some(newest) if self.is_paused(peer) => newest.last.index,
+            _ => self.log.base().id.index,
+        }
     }
 
     /// Leader: offers the newest snapshot to a follower that needs one, once per heartbeat.
     pub(super) fn offer_snapshot(&mut self, progress: &mut Progress) {
         let Role::Leader(leader) = &self.role else { return };
         let State::Snapshot { offered, is_served, .. } = &mut progress.state else { return };
-        if offered.is_some_and(|round| round >= leader.heartbeat_round) {
+        if *offered >= Some(leader.heartbeat_round) {
             return;
         }
         *offered = Some(leader.heartbeat_round);
         if let Some(offer) = self.snapshots.newest() {
             if !*is_served {
-                self.name_compacted_terms(progress.id);
+                rollbacks::name_compacted_terms(self, progress.id);
             }
             self.send(progress.id, Message::InstallSnapshot(offer));
         }
@@ -260,7 +281,8 @@ impl Raft {
         if self.snapshots.candidates() == 0 {
             return None;
         }
-        let (base, durable) = (self.log.base().id.index, self.log.durable());
+        let base = self.log.base().id.index;
+        let durable = self.log.durable();
         let archived = self.snapshots.retention.archived.unwrap_or(Index(u64::MAX));
         // A snapshot beyond the durable log must not hide an earlier one, whose space the log may be waiting for.
         let floor = self.needed_by_followers(now).min(archived).min(durable);

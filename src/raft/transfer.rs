@@ -7,13 +7,6 @@ use protocol::{NodeId, Round};
 
 use super::{Raft, Role};
 
-/// The target of a transfer needs two syncs for the last entries and two for its vote. Two more cover the variance.
-const SYNCS_PER_TRANSFER: u64 = 6;
-/// A leader that each commit needs has a sync in flight, and one for the last entries. One more covers the variance.
-const OWN_SYNCS_PER_TRANSFER: u64 = 3;
-/// Writes wait during a transfer, so slow disks get at most this many further election timeouts.
-const EXTRA_TIMEOUTS_MAX: u64 = 8;
-
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Transfer {
     pub(super) to: NodeId,
@@ -24,28 +17,15 @@ pub(super) struct Transfer {
 }
 
 impl Raft {
-    /// Leader: starts transferring leadership to `to`, for at most [`Raft::transfer_timeout`]. Returns false if this
-    /// node is not the leader, `to` is not a connected peer, or another transfer is in progress.
-    pub fn transfer(&mut self, now: Time, to: NodeId) -> bool {
-        let until = now + self.transfer_timeout(now, to);
-        let is_linked = self.links.contains(&to);
-        match &mut self.role {
-            Role::Leader(leader) if leader.transfer.is_none() && is_linked => {
-                leader.transfer = Some(Transfer { to, until, sent_in: None });
-                true
-            }
-            _ => false,
+    /// Leader: starts transferring leadership to `to`, for at most `timeout`. Returns false if this node is not the
+    /// leader, `to` is not a connected peer, or another transfer is in progress.
+    pub fn transfer(&mut self, now: Time, to: NodeId, timeout: Span) -> bool {
+        let Role::Leader(leader) = &mut self.role else { return false };
+        if leader.transfer.is_some() || !self.links.contains(&to) {
+            return false;
         }
-    }
-
-    /// Leader: how long a transfer to `to` may take. This is an election timeout plus the syncs that it needs.
-    pub fn transfer_timeout(&self, now: Time, to: NodeId) -> Span {
-        let timeout = self.settings.tuning.election_timeout_min;
-        let sync_time = self.progress_of(to).map_or(Span::ZERO, |peer| peer.sync_time);
-        let (_, own_sync_us) = self.disk_us;
-        let own_sync_time = if self.is_in_every_quorum(now) { Span::micros(own_sync_us.into()) } else { Span::ZERO };
-        let syncs = sync_time.times(SYNCS_PER_TRANSFER) + own_sync_time.times(OWN_SYNCS_PER_TRANSFER);
-        timeout + syncs.min(timeout.times(EXTRA_TIMEOUTS_MAX))
+        leader.transfer = Some(Transfer { to, until: now + timeout, sent_in: None });
+        true
     }
 
     /// Leader: the target of the leadership transfer in progress.
@@ -59,20 +39,22 @@ impl Raft {
     /// Leader: abandons a transfer that has timed out, so that writes are accepted again.
     pub(super) fn expire_transfer(&mut self, now: Time) {
         let Role::Leader(leader) = &mut self.role else { return };
-        if leader.transfer.take_if(|transfer| transfer.until <= now).is_some() {
+        let Some(transfer) = leader.transfer else { return };
+        if now >= transfer.until {
             base::mark!("raft: transfer given up");
+            leader.transfer = None;
         }
     }
 
     /// Leader: sends TIMEOUT_NOW to the transfer target once it has the whole log, and repeats it with each heartbeat.
     pub(super) fn send_timeout_now_if_due(&mut self) {
-        let (last, commit) = (self.log.last().index, self.commit);
         let Role::Leader(leader) = &mut self.role else { return };
-        let (round, peers) = (leader.heartbeat_round, &leader.peers);
         let Some(transfer) = &mut leader.transfer else { return };
-        let has_all = commit == last && peers.iter().any(|peer| peer.id == transfer.to && peer.matched == last);
-        if has_all && transfer.sent_in != Some(round) {
-            transfer.sent_in = Some(round);
+        let last = self.log.last().index;
+        let has_whole_log = leader.peers.iter().any(|peer| peer.id == transfer.to && peer.matched == last);
+        let is_due = transfer.sent_in != Some(leader.heartbeat_round);
+        if has_whole_log && self.commit == last && is_due {
+            transfer.sent_in = Some(leader.heartbeat_round);
             leader.read_lease.is_renounced = true;
             let to = transfer.to;
             self.send(to, Message::TimeoutNow);
@@ -91,7 +73,11 @@ impl Raft {
     /// committed entries, and the voters ignore leader stickiness.
     pub(super) fn campaign_after_timeout_now(&mut self, now: Time) {
         let Role::Follower(follower) = &mut self.role else { return };
-        if std::mem::take(&mut follower.has_timeout_now) && self.may_campaign(now) && self.is_electable() {
+        if !follower.has_timeout_now {
+            return;
+        }
+        follower.has_timeout_now = false;
+        if self.may_campaign(now) && self.is_electable() {
             base::mark!("raft: told to lead");
             self.campaigns += 1;
             self.campaign(now, true);

@@ -3,10 +3,8 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use crate::sources::{files, is_word, root};
+use crate::sources::{files, is_word};
 
-/// The folder whose contracts have no names yet.
-const UNNAMED: &str = "src/raft/contracts";
 const NAME_WORDS_MAX: usize = 4;
 
 /// A heading such as `## C-6 fatal-sync: A failed sync stops the process`.
@@ -54,9 +52,6 @@ fn each_contract_has_its_own_number_and_a_short_name() {
     for Heading { page, number, rest } in headings() {
         let context = format!("{}: C-{number} {rest}", page.display());
         assert!(taken.insert(number), "{context}: the number is taken");
-        if page.starts_with(root().join(UNNAMED)) {
-            continue;
-        }
         let (name, _title) = rest.split_once(": ").unwrap_or_default();
         let is_short_name = name.split('-').all(is_lower_case) && name.split('-').count() <= NAME_WORDS_MAX;
         assert!(is_short_name, "{context}: write `C-NUMBER short-name: Title`");

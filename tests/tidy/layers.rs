@@ -41,10 +41,11 @@ const REPLICA: &str = "src/engine/replica/";
 const REPLICA_LAYERS: &[&[&str]] = &[
     &["interface"],
     &["chores", "published", "queue"],
-    &["formation"],
+    &["formation", "states"],
     &["appender", "memory", "watches"],
     &["apply", "disks", "reads", "relay", "snapshots"],
-    &["history", "membership", "renewals"],
+    &["history", "leadership", "renewals"],
+    &["membership"],
     &["witness", "writes"],
     &["local"],
     &["member"],

@@ -152,7 +152,7 @@ fn the_report_of_a_disk_is_encoded_as_committed() {
 }
 
 #[test]
-fn the_ability_to_lead_is_encoded_as_committed_c313() {
+fn the_ability_to_lead_is_encoded_as_committed() {
     use raftkv_protocol::disk::{DiskReport, Probing};
     use raftkv_protocol::suitability::{Reach, Suitability, VoterSet};
     let reach = Reach { unconnected: VoterSet::from_iter([0, 15]), calling: VoterSet::from_iter([2]) };

@@ -45,7 +45,8 @@ impl<'a> Voter<'a> {
     fn would_vote_for(&self, candidate: &Voter<'a>, running: &[Voter<'a>]) -> bool {
         let knows_all = self.electorate(running).count() == self.voters.len();
         let best = self.electorate(running).map(|voter| voter.last).max().filter(|_| knows_all);
-        candidate.last >= raft::worst_electable(self.last, self.files.copy.map(|copy| copy.mark), best)
+        candidate.last
+            >= raft::safety::short_copy::worst_electable(self.last, self.files.copy.map(|copy| copy.mark), best)
     }
 
     fn can_win(&self, running: &[Voter<'a>]) -> bool {

@@ -271,7 +271,8 @@ impl SnapshotFetcher {
         shared: &mut Shared,
     ) -> Result<Step, String> {
         // The check must precede the rename, because a start loads the newest snapshot that it finds.
-        let is_forked = receiving.configuration().is_some_and(|later| !raft::can_follow(&wanted.settled, later));
+        let is_forked =
+            receiving.configuration().is_some_and(|later| !raft::safety::rollbacks::can_follow(&wanted.settled, later));
         if is_forked {
             base::mark!("node: a snapshot of another history was refused");
             shared.inputs.push(Input::SnapshotRefuted(wanted.from));

@@ -8,7 +8,7 @@ use protocol::{EntryId, LogTime, NodeId};
 
 use super::apply::Digests;
 use super::{
-    Change, ClockRecord, FrozenLeader, LastCopy, Local, NotChanged, Phase, ProcessMemory, ReadsBy, Replica, Retention,
+    Change, ClockRecord, FrozenLeader, LastCopy, NotChanged, Phase, ProcessMemory, ReadsBy, Replica, Retention,
 };
 
 impl Replica {
@@ -41,24 +41,32 @@ impl Replica {
     /// Begins or ends a freeze (C-314), which the caller has stored. A node without a cluster ignores it.
     pub fn set_frozen(&mut self, is_frozen: bool) {
         let Phase::Member(member) = &mut self.phase else { return };
-        member.raft_mut().set_frozen(is_frozen);
+        self.local.rules.set_read_only(is_frozen, member.raft_mut());
         self.local.chores.note_change();
         self.local.names_changed = true;
+    }
+
+    pub fn is_read_only(&self) -> bool {
+        self.local.rules.is_read_only()
+    }
+
+    /// How long this node, as a leader, waits for a sync before it considers giving up its role (C-13).
+    pub fn sync_timeout(&self) -> Span {
+        self.member().map_or(Span::ZERO, |member| member.leadership().sync_timeout(&self.local.settings))
     }
 
     /// Describes this node if it is a frozen leader. With `seals`, it first appends an entry behind all writes.
     pub fn frozen_leader(&mut self, now: Time, seals: bool) -> Option<FrozenLeader> {
         let Phase::Member(member) = &mut self.phase else { return None };
-        let Local { rules, store, formation, chores, .. } = &mut self.local;
-        let mut appender = rules.appender(member.raft_mut(), store, formation);
-        if !appender.raft.is_frozen() || !appender.raft.is_leader() {
+        let mut appender = appender!(member.raft_mut(), self.local);
+        if !appender.rules.is_read_only() || !appender.raft.is_leader() {
             return None;
         }
-        chores.note_change();
+        self.local.chores.note_change();
         Some(FrozenLeader {
             term: appender.raft.term(),
             seal: seals.then(|| appender.seal(now)).flatten().map(|id| id.index),
-            applied: store.applied(),
+            applied: appender.store.applied(),
             has_overdue: appender.has_overdue(now),
             members: appender.raft.configuration().members().map(|member| (member.id, member.incarnation)).collect(),
         })
@@ -66,7 +74,7 @@ impl Replica {
 
     /// Applies the setting `leader-priority`.
     pub fn set_leader_priority(&mut self, priority: u8) {
-        self.local.disks.suitability_mut().set_priority(priority);
+        self.local.disks.fitness_mut().set_priority(priority);
         self.local.witness.set_priority(priority);
     }
 
@@ -74,15 +82,13 @@ impl Replica {
     /// and after [`WITNESS_CHANGE_MS`](crate::limits::WITNESS_CHANGE_MS).
     pub fn set_witness(&mut self, now: Time, witness: Option<Witness>) -> Result<(), NotChanged> {
         let Phase::Member(member) = &mut self.phase else { return Err(NotChanged::Forming) };
-        let Local { rules, store, formation, witness: client, .. } = &mut self.local;
-        client.set_witness(now, witness, &rules.appender(member.raft_mut(), store, formation))
+        self.local.witness.set_witness(now, witness, &appender!(member.raft_mut(), self.local))
     }
 
     /// Leader only: checks that [`Replica::set_witness`] would begin, and changes nothing.
     pub fn may_set_witness(&mut self, witness: Option<Witness>) -> Result<(), NotChanged> {
         let Phase::Member(member) = &mut self.phase else { return Err(NotChanged::Forming) };
-        let Local { rules, store, formation, witness: client, .. } = &mut self.local;
-        client.may_set_witness(witness, &rules.appender(member.raft_mut(), store, formation))
+        self.local.witness.may_set_witness(witness, &appender!(member.raft_mut(), self.local))
     }
 
     /// Whether this node intends to append a configuration with another witness, with another id, or with none.
@@ -97,9 +103,9 @@ impl Replica {
         self.local.witness.vouch(now, member.raft_mut())
     }
 
-    /// Sets whether this node listens at its client address. One that does not should not lead (C-313).
+    /// Sets whether this node listens at its client address. One that does not should not lead.
     pub fn set_reachable(&mut self, is_reachable: bool) {
-        self.local.disks.suitability_mut().set_reachable(is_reachable);
+        self.local.disks.fitness_mut().set_reachable(is_reachable);
     }
 
     /// Applies the setting `reads`, which may change at any time. The node still keeps any promise to withhold its vote
@@ -231,7 +237,7 @@ impl Replica {
         self.local.disks.checked_disks(&self.local.formation)
     }
 
-    /// Prepares for shutdown: transfers leadership to the most suitable member, and ignores any later transfer to this
+    /// Prepares for shutdown: transfers leadership to the fittest member, and ignores any later transfer to this
     /// node.
     pub fn about_to_stop(&mut self, now: Time) {
         self.local.is_stopping = true;
@@ -254,7 +260,7 @@ impl Replica {
         }
     }
 
-    /// Starts a transfer to the most suitable member. Poll [`Replica::is_handing_over`] for its completion.
+    /// Starts a transfer to the fittest member. Poll [`Replica::is_handing_over`] for its completion.
     pub fn hand_over(&mut self, now: Time) {
         if let Phase::Member(member) = &mut self.phase {
             member.hand_over(now, &mut self.local);
@@ -263,7 +269,7 @@ impl Replica {
 
     /// Whether a leadership transfer from this node is in progress.
     pub fn is_handing_over(&self) -> bool {
-        self.member().is_some_and(|member| member.members().is_handing_over())
+        self.member().is_some_and(|member| member.leadership().is_handing_over())
     }
 
     /// Leader only: appends the change. Returns `None` without appending if the configuration already matches, or for a

@@ -22,6 +22,7 @@ use super::membership::MemberCalls;
 use super::memory::{Memory, OwnCapacity};
 use super::reads::LeasePolicy;
 use super::relay::{Relay, Relayed};
+use super::states::MemberStates;
 use super::watches::Watches;
 use super::witness::WitnessClient;
 use super::{
@@ -35,6 +36,7 @@ use crate::limits;
 pub(super) struct Local {
     pub settings: Settings,
     pub formation: Formation,
+    pub states: MemberStates,
     pub store: Store,
     pub rules: LogRules,
     pub relay: Relay,
@@ -65,6 +67,7 @@ impl Local {
     pub fn new(now: Time, settings: Settings, identity: Option<ClusterIdentity>, store: Store) -> Local {
         Local {
             formation: Formation::new(now, &settings, identity),
+            states: MemberStates::new(&settings),
             store,
             rules: LogRules::default(),
             relay: Relay::new(settings.boot, settings.budgets.relayed),

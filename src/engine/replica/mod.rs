@@ -18,6 +18,20 @@
 //! lists. To follow a write, read `interface/inputs.rs`, `member/batch.rs` and `writes/mod.rs` in that order.
 #![forbid(unsafe_code)]
 
+/// Borrows Raft together with the parts of an [`Appender`](appender::Appender). Unlike a method, a macro leaves the
+/// other fields of `Local` free to be borrowed.
+macro_rules! appender {
+    ($raft:expr, $local:expr) => {
+        $crate::replica::appender::Appender {
+            raft: $raft,
+            store: &$local.store,
+            formation: &$local.formation,
+            states: &$local.states,
+            rules: &mut $local.rules,
+        }
+    };
+}
+
 mod appender;
 mod apply;
 mod chores;
@@ -27,6 +41,7 @@ mod formation;
 mod forming;
 mod history;
 mod interface;
+mod leadership;
 mod local;
 mod member;
 mod membership;
@@ -37,6 +52,7 @@ mod reads;
 mod relay;
 mod renewals;
 mod snapshots;
+mod states;
 mod watches;
 mod witness;
 mod writes;
@@ -50,6 +66,7 @@ use protocol::format::Hello;
 use protocol::message::{Capacity, Envelope};
 use protocol::{ClusterId, Entry, Incarnation, NodeId};
 use raft::Raft;
+use raft::safety::short_copy;
 
 use self::formation::stale_disks;
 use self::forming::Forming;
@@ -441,9 +458,9 @@ impl Replica {
 
     /// Returns false if a reader is in the way, so that the next batch must try again.
     fn publish_names(&self, now: Time) -> bool {
-        let Local { settings, formation, disks, published, .. } = &self.local;
+        let Local { settings, formation, disks, published, rules, .. } = &self.local;
         let replacements =
-            self.raft().into_iter().flat_map(|raft| membership::replacements(now, raft, formation, settings));
+            self.raft().into_iter().flat_map(|raft| membership::replacements(now, raft, rules, formation, settings));
         let cluster = if matches!(self.phase, Phase::Member(_)) { formation.cluster() } else { ClusterId(0) };
         let own = (settings.id, settings.incarnation);
         let names = Names {
@@ -461,9 +478,9 @@ impl Replica {
             why_not_formed: formation.why_not_formed(),
             awaits_deployer: formation.awaits_deployer(),
             condition: disks.condition().clone(),
-            withheld_vote: self.raft().and_then(Raft::withheld_vote),
+            withheld_vote: self.raft().and_then(short_copy::withheld_vote),
             pair: self.local.witness.condition(),
-            preferred: self.member().map_or_else(Vec::new, |member| member.members().preferred_voters().to_vec()),
+            preferred: self.member().map_or_else(Vec::new, |member| member.leadership().preferred_voters().to_vec()),
         };
         published.set_names(cluster, names)
     }

@@ -20,6 +20,7 @@ use super::appender::Appender;
 use super::*;
 use crate::limits::VIEW_IDLE_MS;
 
+mod capacity;
 mod changes;
 mod chores;
 mod disk_probes;
@@ -35,6 +36,7 @@ mod read_lease;
 mod relay;
 mod roster;
 mod sizing;
+mod slow_leader;
 mod snapshots;
 mod stale_disks;
 mod stalls;
@@ -198,7 +200,7 @@ impl Rig {
 
     fn appender(&mut self, node: usize) -> Appender<'_> {
         let Replica { local, phase: Phase::Member(member) } = &mut self.replicas[node] else { panic!("not formed") };
-        local.rules.appender(member.raft_mut(), &local.store, &local.formation)
+        appender!(member.raft_mut(), local)
     }
 
     /// Processes one batch of a node's effects. Returns whether that may have caused more.

@@ -478,7 +478,7 @@ impl RaftLoop {
     fn publish_peers(&self) {
         let matched = |node| {
             let raft = self.replica.raft()?;
-            raft.followers().find(|(follower, _)| *follower == node).map(|(_, matched)| matched)
+            raft.peer(node).map(|peer| peer.matched)
         };
         let queued = self.peers.queued();
         self.process.gauges.set_peers(queued.map(|(node, queued)| PeerGauges { node, queued, matched: matched(node) }));

@@ -48,7 +48,6 @@ const LEFT_OUT: &[&str] = &[
     // The model's entries are too small to be paced.
     "pacing",
     // The choice of a successor. In the model, any voter may be told to lead.
-    "succession",
     "pauses",
     // A request for a read index is repeated at any timeout, and the node counts its requests.
     "requested",
@@ -61,7 +60,7 @@ const LEFT_OUT: &[&str] = &[
     // Constant, or used only for reporting.
     "settings",
     "campaigns",
-    "disk_us",
+    "last_sync",
     "leader_commit",
     "needs_snapshot",
     "spare",

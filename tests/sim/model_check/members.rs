@@ -160,11 +160,11 @@ impl Node {
     /// refuse one from before its promotion (C-38, C-387).
     fn check_snapshots(&self, current: &Configuration) -> Result<(), String> {
         for (index, earlier) in configurations(&self.log).filter(|_| self.setting.topology.is_pair()) {
-            if !raft::can_follow(&earlier, current) {
+            if !raft::safety::rollbacks::can_follow(&earlier, current) {
                 return Err(format!("node {} would refuse a rightful snapshot at entry {index}", self.id));
             }
             let has_promoted = earlier.learners.iter().any(|learner| current.is_voter(learner.member.id));
-            if has_promoted && raft::can_follow(current, &earlier) {
+            if has_promoted && raft::safety::rollbacks::can_follow(current, &earlier) {
                 return Err(format!(
                     "node {} would take a snapshot from before a promotion, at entry {index}",
                     self.id

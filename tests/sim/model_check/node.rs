@@ -7,6 +7,7 @@ use protocol::format::HardState;
 use protocol::message::{Envelope, Message};
 use protocol::pair::Ticket;
 use protocol::{Entry, EntryId, EntryKind, Index, NodeId, Term};
+use raft::safety::pair;
 use raft::{
     Append, AppendSequence, ChangeRefused, Input, Proposal, Raft, Ready, Recovered, Role, Settings, TermRun, Tuning,
 };
@@ -180,32 +181,34 @@ impl Node {
                     change.after(self.setting.topology, self.raft.configuration()).expect("the event is possible");
                 match self.raft.change(self.clock, next) {
                     Ok(_) | Err(ChangeRefused::Busy) => self.settle(sent),
-                    Err(ChangeRefused::Armed) if self.raft.take_refused_change() || change == Change::Arm => Ok(()),
+                    Err(ChangeRefused::Armed) if pair::take_refused_change(&mut self.raft) || change == Change::Arm => {
+                        Ok(())
+                    }
                     Err(error) => Err(format!("{error:?}")),
                 }
             }
             Step::Hold(epoch) => {
-                self.raft.hold_ticket(Ticket { witness: 0, epoch: epoch.into() });
+                pair::hold_ticket(&mut self.raft, Ticket { witness: 0, epoch: epoch.into() });
                 self.settle(sent)
             }
             Step::Vouch => {
-                self.raft.assume_current(self.clock);
+                pair::assume_current(&mut self.raft, self.clock);
                 self.settle(sent)
             }
             Step::EndWait => {
-                self.raft.end_wait_for_inspection(self.clock);
+                pair::end_wait_for_inspection(&mut self.raft, self.clock);
                 self.settle(sent)
             }
             Step::FindAlone { term, index } => {
                 let ticket = self.raft.configuration().pairing.ticket().expect("the event is possible");
                 let committed = EntryId { term: Term(term.into()), index: Index(index.into()) };
-                self.raft.note_time_alone(self.clock, ticket, committed);
+                pair::note_time_alone(&mut self.raft, self.clock, ticket, committed);
                 self.take(Step::EndWait, sent)
             }
             Step::OtherEnds { term, index } => {
                 let other = self.setting.topology.member(1 - self.id);
                 let last = EntryId { term: Term(term.into()), index: Index(index.into()) };
-                self.raft.note_end_of_learner(self.clock, other.id, other.incarnation, last);
+                pair::note_end_of_learner(&mut self.raft, self.clock, other.id, other.incarnation, last);
                 self.settle(sent)
             }
             Step::Reconnect(peer) => {

@@ -7,6 +7,7 @@ use engine::replica::{BucketAnswer, BucketObject, EpochState, Holder, Inspection
 use protocol::EntryId;
 use protocol::message::{Envelope, Message};
 use protocol::pair::Ticket;
+use raft::safety::pair;
 
 use super::digest::{Digest, LONG, Names, OWN_NAMES, fold};
 use super::known::{Held, Interner, Known, Map, NodeInput, Outcome};
@@ -238,7 +239,7 @@ impl Model {
         let known = self.known.node(world.nodes[usize::from(node)]);
         let raft = known.raft();
         let is_free = |ticket: Ticket| tickets[ticket.epoch as usize] == Slot::Free;
-        if raft.claimable_ticket().is_some_and(is_free) {
+        if pair::claimable_ticket(raft).is_some_and(is_free) {
             events.push(Event::Claim { node });
         }
         let mut push = |step| events.push(Event::Step { node, step });
@@ -247,19 +248,19 @@ impl Model {
             .filter(|(_, slot)| **slot == Slot::Held(node))
             .for_each(|(epoch, _)| push(Step::Hold(epoch)));
         let time_alone = history.time_alone_of(known);
-        if let (Some(entry), None) = (time_alone, raft.missed_time_alone()) {
+        if let (Some(entry), None) = (time_alone, pair::missed_time_alone(raft)) {
             push(Step::FindAlone { term: entry.term.0 as u8, index: entry.index.0 as u8 });
         }
         let finds_it = time_alone.is_some() && reads_in_time.get(usize::from(node)) == Some(&true);
-        if raft.awaits_inspection() && !finds_it {
+        if pair::awaits_inspection(raft) && !finds_it {
             push(Step::EndWait);
         }
         if *copy != Some(node.into()) {
             // The operator's word covers both proofs of C-388.
-            if !raft.is_current() && raft.configuration().pairing.witness.is_some() {
+            if !pair::is_current(raft) && raft.configuration().pairing.witness.is_some() {
                 push(Step::Vouch);
             }
-        } else if let Some(ticket) = raft.ticket_to_check() {
+        } else if let Some(ticket) = pair::ticket_to_check(raft) {
             let last = self.known.node(world.nodes[usize::from(1 - node)]).raft().last();
             push(Step::OtherEnds { term: last.term.0 as u8, index: last.index.0 as u8 });
             if self.history(world).lets_lead(ticket.epoch) {
@@ -315,7 +316,7 @@ impl Model {
             Event::Deliver(letter) => (self.known.letter(letter).to, NodeInput::Receives(letter)),
             Event::Step { node, step } => (usize::from(node), NodeInput::Takes(step)),
             Event::Claim { node } => {
-                let ticket = self.known.node(before.nodes[usize::from(node)]).raft().claimable_ticket();
+                let ticket = pair::claimable_ticket(self.known.node(before.nodes[usize::from(node)]).raft());
                 *after = *before;
                 self.set_ticket(after, ticket.expect("the event is possible").epoch, Slot::Held(node));
                 return self.check_sole_voters(after, self.history(after)).map(|()| true);
@@ -402,13 +403,13 @@ impl Model {
         self.check_reads(world, id, &history)?;
         if self.known.topology.is_pair() {
             let raft = self.known.node(world.nodes[id]).raft();
-            if let (Some(ticket), None) = (raft.ticket_to_announce(), history.copy) {
+            if let (Some(ticket), None) = (pair::ticket_to_announce(raft), history.copy) {
                 history.notices[ticket.epoch as usize] = true;
             }
-            if let (Some((ticket, committed)), None) = (raft.time_alone_to_announce(), history.copy) {
+            if let (Some((ticket, committed)), None) = (pair::time_alone_to_announce(raft), history.copy) {
                 history.times_alone[ticket.epoch as usize].get_or_insert(committed);
             }
-            if let (Some(entry), None) = (raft.lost_time_alone(), history.copy) {
+            if let (Some(entry), None) = (pair::lost_time_alone(raft), history.copy) {
                 return Err(format!("node {id} reports the loss of {entry:?}, and no disk is a copy"));
             }
             self.check_sole_voters(world, &history)?;

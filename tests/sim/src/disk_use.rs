@@ -166,7 +166,7 @@ impl World {
         let awaits_leader = raft.leader().is_none() && replica.published().replayed_at().is_none();
         let is_stuck = is_waiting || awaits_leader || applied == snapshot || replica.store().has_shed_history();
         let is_running = |follower: u32| self.profile.deploys || self.nodes[follower as usize].process.is_some();
-        let holds_log = raft.followers().any(|(follower, matched)| matched < snapshot && is_running(follower.0));
+        let holds_log = raft.peers().iter().any(|peer| peer.matched < snapshot && is_running(peer.id.0));
         let failure = node.running().disk_use.failure;
         let awaits_retry = failure.is_some_and(|(at, pause)| node.local(self.queue.now()) < at + pause);
         is_disk_faulty || awaits_retry || is_stuck || holds_log

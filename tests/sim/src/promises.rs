@@ -175,7 +175,7 @@ impl World {
             voter != own && (!is_near(voter) || self.watch.replies.get(&(id, voter.0)).is_some_and(is_faster))
         };
         let better = voters.iter().filter(|voter| could_do_better(voter.id)).count();
-        if better <= voters.len() / 2 || wait <= raft.sync_timeout().times(2) {
+        if better <= voters.len() / 2 || wait <= process.replica.sync_timeout().times(2) {
             self.watch.outpaced.remove(&id);
             return;
         }

@@ -7,7 +7,6 @@ use engine::replica::Seen;
 use protocol::format::HelloReply;
 use protocol::message::{Envelope, Message};
 use protocol::reply::Reason;
-use raft::Raft;
 
 use crate::network::ConnectionNumber;
 use crate::node::Node;
@@ -59,7 +58,8 @@ impl World {
         let Message::AppendReply(reply) = message else { return };
         // A replaced disk that comes back has not made the acknowledgements of its successor.
         let raft = self.nodes[id as usize].raft().filter(|raft| raft.configuration().names(*from, *incarnation));
-        let acknowledged = raft.filter(|raft| raft.term() == *term).map(|raft| Raft::acknowledged_by(raft, *from));
+        let acknowledged =
+            raft.filter(|raft| raft.term() == *term).and_then(|raft| raft.peer(*from)).map(|peer| peer.matched);
         let is_lost = reply.reject.is_some_and(|reject| Some(reject.rejected) <= acknowledged);
         // The network also delivers old rejections from a follower whose log is complete.
         if is_lost && acknowledged.is_some_and(|index| self.oracle.durable(from.0) < index.0) {

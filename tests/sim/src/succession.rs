@@ -1,4 +1,4 @@
-//! One node has a higher leader priority, and the cluster has a lasting trouble (C-313, C-314). The leadership must
+//! One node has a higher leader priority, and the cluster has a lasting trouble (C-314). The leadership must
 //! not flap, and must end up with a node that can serve.
 
 use std::collections::BTreeSet;
@@ -174,7 +174,7 @@ impl World {
         let terms = self.newest_term().saturating_sub(troubled.first_term);
         if terms > trouble.terms_max() {
             violated(
-                "C-313: the leadership does not flap",
+                "succession: the leadership does not flap",
                 troubled.subject,
                 format!("{terms} terms with {trouble:?}"),
             );
@@ -184,14 +184,18 @@ impl World {
             troubled.held_up_since.is_some_and(|since| now.since(since) >= timeout.times(RELIEF_TIMEOUTS));
         if trouble.holds_up_writes() && is_relief_due && leader == Some(troubled.first_leader) {
             let text = format!("it still leads with {trouble:?}");
-            violated("C-313: a leader that holds up all writes yields at once", troubled.first_leader, text);
+            violated("succession: a leader that holds up all writes yields at once", troubled.first_leader, text);
         }
         if now.since(troubled.since) < timeout.times(trouble.lasts_timeouts()) {
             self.inflict(trouble, &troubled, leader);
             return self.queue.after(POLL_INTERVAL, Event::Trouble);
         }
         if !trouble.follows_the_role() && !leader.is_some_and(|leader| trouble.may_end_with(leader, &troubled)) {
-            violated("C-313: the best voter leads", troubled.subject, format!("{leader:?} leads with {trouble:?}"));
+            violated(
+                "succession: the best voter leads",
+                troubled.subject,
+                format!("{leader:?} leads with {trouble:?}"),
+            );
         }
         self.inflict(Trouble::Nothing, &troubled, leader);
     }
@@ -215,7 +219,7 @@ impl World {
                 Trouble::ThawedCopy => id != subject,
                 _ => false,
             };
-            if replica.raft().is_some_and(|raft| raft.is_frozen() != is_frozen) {
+            if replica.raft().is_some() && replica.is_read_only() != is_frozen {
                 replica.set_frozen(is_frozen);
                 self.wake(id, now);
             }

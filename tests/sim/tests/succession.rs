@@ -6,7 +6,7 @@ use raftkv_sim::succession::Trouble;
 use testkit::amount;
 
 #[test]
-fn no_trouble_makes_the_leadership_flap_or_leaves_it_with_the_wrong_node_c313() {
+fn no_trouble_makes_the_leadership_flap_or_leaves_it_with_the_wrong_node() {
     let seeds = Some(Trouble::ALL.len() as u64 * amount(1, 20));
     let totals = run_all(Plan { first: 0, seeds, end: None, increments: None, jobs: 2, profile: Profile::priorities });
     assert!(totals.failures.is_empty(), "the first: {}", totals.failures[0]);
@@ -14,7 +14,7 @@ fn no_trouble_makes_the_leadership_flap_or_leaves_it_with_the_wrong_node_c313() 
 
 /// In these seeds, two followers have connected before the cluster formed, and never send each other a message.
 #[test]
-fn a_preferred_node_gets_the_role_in_a_cluster_that_has_just_formed_c313() {
+fn a_preferred_node_gets_the_role_in_a_cluster_that_has_just_formed() {
     for seed in [1_799_114_401_015_654_142, 1_799_150_506_917_110_900] {
         raftkv_sim::runs::run(Profile::with_trouble(seed, Trouble::Nothing)).expect("the preferred node leads");
     }
@@ -22,7 +22,7 @@ fn a_preferred_node_gets_the_role_in_a_cluster_that_has_just_formed_c313() {
 
 #[test]
 #[cfg(planted_bugs)]
-fn sabotage_without_its_guards_the_leadership_moves_too_often_c313() {
+fn sabotage_without_its_guards_the_leadership_moves_too_often() {
     use base::sabotage::Bug;
 
     for (bug, trouble) in [
@@ -36,6 +36,6 @@ fn sabotage_without_its_guards_the_leadership_moves_too_often_c313() {
         (Bug::ThawedMinorityLeads, Trouble::ThawedCopy),
     ] {
         let profiles = (0..5).map(|seed| Profile::with_trouble(seed, trouble));
-        raftkv_sim::hunt::find(bug, "C-313", profiles).unwrap_or_else(|line| panic!("{trouble:?}: {line}"));
+        raftkv_sim::hunt::find(bug, "succession", profiles).unwrap_or_else(|line| panic!("{trouble:?}: {line}"));
     }
 }

@@ -107,7 +107,7 @@ fn a_node_at_its_limit_of_open_files_gets_more() {
 }
 
 #[test]
-fn a_reloaded_priority_moves_the_leader_and_is_shown_c313() {
+fn a_reloaded_priority_moves_the_leader_and_is_shown() {
     let Some([mut db0, mut db1]) = machines() else { return };
     found(&mut [&mut db0, &mut db1]);
     assert!(!db0.succeed("raftkv member lead 0").contains("priority"));

@@ -188,7 +188,7 @@ impl Appender<'_> {
     /// Leader only: how far this node's estimate is ahead of the key time, if that is an outage.
     fn own_outage_ms(&self, now: Time) -> Option<u64> {
         let key_time = self.store.key_time(self.raft.log_time(now)?);
-        if !self.rules.downtime.was_interrupted(now) || self.raft.is_frozen() || self.has_time_entry_in_flight() {
+        if !self.rules.downtime.was_interrupted(now) || self.rules.is_read_only || self.has_time_entry_in_flight() {
             return None;
         }
         let ms = self.rules.estimate(now)?.key_time.0.saturating_sub(key_time.0);
@@ -235,7 +235,7 @@ impl Appender<'_> {
         if self.is_held_below(DOWNTIME_LEVEL) {
             return Decision::Leave(Some("counting it needs feature level 11, and cluster-level is hold"));
         }
-        let Appender { raft, store, formation, rules } = self;
+        let Appender { raft, store, formation, rules, .. } = self;
         let logged_offset = store.clock_offset().unwrap_or(NO_OFFSET);
         if rules.estimate(now).is_none_or(|own| own.logged_offset != logged_offset) {
             return Decision::Leave(None);

@@ -55,7 +55,7 @@ impl Appender<'_> {
     /// whether it appended one.
     pub fn remove_expired_if_due(&mut self, now: Time) -> bool {
         self.rules.expiry.next = Time::NEVER;
-        if self.raft.is_frozen() {
+        if self.rules.is_read_only {
             return false;
         }
         // A new leader resumes log time at the last entry, which would revive the tokens that have expired since

@@ -18,6 +18,7 @@ use self::clock::Clock;
 use self::downtime::Downtime;
 use self::expiry::ExpirySchedule;
 use super::formation::Formation;
+use super::states::MemberStates;
 
 pub use self::clock::as_of;
 
@@ -26,6 +27,8 @@ pub use self::clock::as_of;
 pub struct LogRules {
     /// The operator has forbidden the feature levels above the base (`cluster-level = hold`).
     is_level_held: bool,
+    /// As a leader, this node appends no write, and lets nothing expire (C-314).
+    is_read_only: bool,
     clock: Clock,
     downtime: Downtime,
     expiry: ExpirySchedule,
@@ -36,13 +39,19 @@ pub struct Appender<'a> {
     pub raft: &'a mut Raft,
     pub store: &'a Store,
     pub formation: &'a Formation,
+    pub states: &'a MemberStates,
     pub rules: &'a mut LogRules,
 }
 
 impl LogRules {
     #[inline]
-    pub fn appender<'a>(&'a mut self, raft: &'a mut Raft, store: &'a Store, formation: &'a Formation) -> Appender<'a> {
-        Appender { raft, store, formation, rules: self }
+    pub fn is_read_only(&self) -> bool {
+        self.is_read_only
+    }
+
+    pub fn set_read_only(&mut self, is_read_only: bool, raft: &mut Raft) {
+        self.is_read_only = is_read_only;
+        raft.stop_log_time(is_read_only);
     }
 
     pub fn set_level_held(&mut self, is_held: bool) {

@@ -2,7 +2,8 @@
 
 use kv::Store;
 use protocol::Index;
-use raft::{Digest, Raft};
+use raft::Raft;
+use raft::safety::digests::{self, Digest};
 
 use crate::limits;
 use crate::replica::Published;
@@ -35,7 +36,7 @@ impl Digests {
             return;
         }
         let digest = Digest::new(store.digest());
-        raft.keep_digest(index, digest);
+        digests::keep(raft, index, digest);
         published.digests.set_kept(index, digest);
     }
 }

@@ -2,14 +2,14 @@
 //!
 //! A node is *stalled* while a sync of its log is overdue, or its last two syncs were. If a sync outlasts the clients'
 //! timeouts, the node is *hung* until a later sync is faster. Only the node itself can know that in an idle cluster or
-//! without a leader, so it judges itself and reports each change to its peers. `raft/fitness.rs` draws the conclusions.
+//! without a leader, so it judges itself and reports each change to its peers. `states` draws the conclusions.
 //! An idle disk shows a stall only when it is [probed](probes).
 //!
 //! Invariant: a request is held only while a check of the disks is wanted or running.
 
+mod fitness;
 mod probes;
 mod slow_syncs;
-mod suitability;
 mod volumes;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -18,21 +18,23 @@ use base::time::{Span, Time};
 use protocol::disk::{DiskReport, MemberVolume, Probing};
 use protocol::format::Member;
 use protocol::message::Capacity;
+use protocol::suitability::Suitability;
 use protocol::{Index, NodeId};
 use raft::{Append, AppendSequence, Raft, lacks_space};
 
+pub use self::fitness::OwnFitness;
 use self::probes::DiskProbes;
 use self::slow_syncs::SlowSyncs;
-pub use self::suitability::OwnSuitability;
 use self::volumes::{Present, Volumes};
 use super::formation::Formation;
 use super::memory::OwnCapacity;
 use super::published::Condition;
+use super::states::MemberStates;
 use super::{ConditionChange, Control, Effects, Settings, SpaceLimits, StateSize};
 use crate::limits;
 
 pub const OVERDUE: Span = Span::millis(limits::SYNC_OVERDUE_MS);
-const HUNG: Span = Span::millis(raft::limits::SYNC_HUNG_MS);
+const HUNG: Span = Span::millis(limits::SYNC_HUNG_MS);
 const PROBE_AFTER_SLOW: Span = Span::millis(limits::SLOW_DISK_PROBE_MS);
 /// Not zero, because appends that complete at the same time are taken to have shared a sync.
 const PROBE_AFTER_HANG: Span = Span::millis(1);
@@ -44,6 +46,7 @@ pub struct OwnState<'a> {
     pub applied: Index,
     pub do_entries_wait: bool,
     pub is_stopping: bool,
+    pub is_read_only: bool,
     pub capacity: &'a OwnCapacity,
     pub space: &'a SpaceLimits,
 }
@@ -77,7 +80,7 @@ pub struct Disks {
     condition: Condition,
     probes: DiskProbes,
     volumes: Volumes,
-    suitability: OwnSuitability,
+    fitness: OwnFitness,
 }
 
 impl Disks {
@@ -100,7 +103,7 @@ impl Disks {
             condition: Condition::default(),
             probes: DiskProbes::new(now),
             volumes: Volumes::default(),
-            suitability: OwnSuitability::default(),
+            fitness: OwnFitness::default(),
         }
     }
 
@@ -136,7 +139,7 @@ impl Disks {
     pub fn disconnected(&mut self, node: NodeId) {
         self.received.remove(&node);
         self.probes.disconnected(node);
-        self.suitability.note_disconnection();
+        self.fitness.note_disconnection();
         self.next_review = Time(0);
     }
 
@@ -152,13 +155,13 @@ impl Disks {
 
     /// Notes whether a full or hung disk keeps committed entries from this follower. Each applied entry ends a short
     /// wait. A long one also needs the disk to recover, so that clients do not return for a single snapshot.
-    fn watch_disk_wait(&mut self, now: Time, raft: &Raft, applied: Index) {
+    fn watch_disk_wait(&mut self, now: Time, raft: &Raft, states: &MemberStates, applied: Index) {
         if raft.lacking_commit().is_none() {
             self.disk_wait = None;
             return;
         }
         let Condition { own, is_unready, .. } = self.condition;
-        let is_disk_at_fault = lacks_space(raft.capacity(), own.is_short_of_space) || own.is_hung && is_unready;
+        let is_disk_at_fault = lacks_space(states.capacity(raft), own.is_short_of_space) || own.is_hung && is_unready;
         let may_end = !(is_disk_at_fault && self.has_fallen_behind(now));
         self.disk_wait.take_if(|(_, before)| may_end && applied > *before);
         if is_disk_at_fault {
@@ -213,8 +216,15 @@ impl Disks {
     }
 
     /// Judges this node's disk, and probes it if that is due. Called once per batch of inputs.
-    pub fn judge(&mut self, now: Time, state: OwnState<'_>, raft: &mut Raft, formation: &Formation) -> DiskReport {
-        let OwnState { applied, do_entries_wait, is_stopping, capacity, space } = state;
+    pub fn judge(
+        &mut self,
+        now: Time,
+        state: OwnState<'_>,
+        raft: &mut Raft,
+        states: &MemberStates,
+        formation: &Formation,
+    ) -> DiskReport {
+        let OwnState { applied, do_entries_wait, is_stopping, is_read_only, capacity, space } = state;
         if raft.waiting_since().is_none() && now >= self.next_probe() {
             raft.probe_disk();
         }
@@ -222,7 +232,7 @@ impl Disks {
         let is_stalled = is_hung || is_overdue(now, raft) || self.overdue_in_a_row >= 2;
         let fails_reads = is_stalled && !raft.reads_without_sync() || self.has_fallen_behind(now);
         let leads = raft.is_leader();
-        self.watch_disk_wait(now, raft, applied);
+        self.watch_disk_wait(now, raft, states, applied);
         DiskReport {
             is_stalled,
             is_short_of_space: capacity.is_disk_short(),
@@ -230,13 +240,17 @@ impl Disks {
             is_hung,
             is_stopping,
             awaits_memory: self.watch_memory(now, do_entries_wait, applied, raft.commit_index()),
-            leader_capacity: if leads { capacity.for_writes(raft.capacity()) } else { Capacity::Enough },
+            leader_capacity: if leads { capacity.for_writes(states.capacity(raft)) } else { Capacity::Enough },
             leader_cannot_commit: leads && self.condition.cannot_commit,
             snapshot_max_now: space.snapshot_bytes_max_now,
             snapshot_max: space.snapshot_bytes_max,
             volume: self.passed_on,
             probing: Probing::None,
-            suitability: Some(self.suitability.judge(now, self.slow_syncs.was_latest_slow(), raft, formation)),
+            suitability: Some(Suitability {
+                is_frozen: is_read_only,
+                has_slow_disk: self.slow_syncs.was_latest_slow(),
+                ..self.fitness.report(now, raft, states, formation)
+            }),
         }
     }
 
@@ -280,32 +294,45 @@ impl Disks {
         self.stops.get(&node).is_some_and(|announced| *announced >= since)
     }
 
-    /// Passes the reports to Raft, and records its conclusions. Returns whether they have changed.
-    pub fn review_members(
+    /// Passes the reports of the members that are present to `states`. Call this before each review.
+    pub fn collect_reports(
         &mut self,
         now: Time,
         own: DiskReport,
-        state: StateSize,
         raft: &mut Raft,
+        states: &mut MemberStates,
         formation: &Formation,
         settings: &Settings,
-    ) -> bool {
-        let Disks { received, present, volumes, .. } = self;
+    ) {
+        let Disks { received, present, .. } = self;
         let if_present = |member: &Member| {
             let is_own = member.id == settings.id;
             let starts = if is_own { settings.life.starts } else { formation.starts_of(member)? };
             let report = if is_own { own } else { received.get(&member.id).copied().unwrap_or_default() };
             Some(Present { node: member.id, incarnation: member.incarnation, starts, report })
         };
-        let configuration = raft.configuration();
         present.clear();
-        present.extend(configuration.members().filter_map(if_present));
+        present.extend(raft.configuration().members().filter_map(if_present));
+        states.set_reports(now, raft, present.iter().map(|member| (member.node, member.report)));
+    }
+
+    /// Records the conclusions from the members' reports. Returns whether they have changed.
+    pub fn review_members(
+        &mut self,
+        now: Time,
+        own: DiskReport,
+        state: StateSize,
+        raft: &Raft,
+        states: &MemberStates,
+        settings: &Settings,
+    ) -> bool {
+        let Disks { present, volumes, .. } = self;
+        let configuration = raft.configuration();
         volumes.update(now, present, |volume| configuration.names(volume.node, volume.incarnation));
         let smallest = volumes.smallest(state.keys_bytes());
         self.passed_on = volumes.correction(present).or(smallest);
         let smallest = smallest.map(|volume| volume.node);
-        raft.set_reports(now, present.iter().map(|member| (member.node, member.report)));
-        let is_impaired = |member: &&Present| raft.is_impaired(now, member.node);
+        let is_impaired = |member: &&Present| states.is_impaired(now, raft, member.node);
         let is_limiting =
             |id: &NodeId| volumes.of(*id).is_some_and(|volume| state.is_held_at(state.max_on(volume.snapshot_max)));
         let other_leader = raft.leader().filter(|leader| *leader != settings.id);
@@ -317,8 +344,8 @@ impl Disks {
         let condition = Condition {
             own,
             slow_sync: self.slow_syncs.reported(),
-            is_unready: (own.is_stalled || own.awaits_memory) && raft.is_sidelined(now, settings.id),
-            cannot_commit: raft.cannot_commit(now) || of_leader.leader_cannot_commit,
+            is_unready: (own.is_stalled || own.awaits_memory) && !states.is_eligible(now, raft, settings.id),
+            cannot_commit: states.cannot_commit(now, raft) || of_leader.leader_cannot_commit,
             leader_capacity: of_leader.leader_capacity,
             limits_history: smallest.filter(|id| is_limiting(id) && !present.iter().any(|it| is_limiting(&it.node))),
             volumes: volumes.to_record(settings.id),
@@ -326,7 +353,7 @@ impl Disks {
             unreachable: present
                 .iter()
                 .map(|it| it.node)
-                .filter(|id| raft.suitability_of(*id).is_unreachable)
+                .filter(|id| states.fitness_report_of(*id).is_unreachable)
                 .collect(),
             short_of_space: reporting(|report| report.is_short_of_space),
             failing_reads: reporting(|report| report.fails_reads),
@@ -341,8 +368,8 @@ impl Disks {
         &self.condition
     }
 
-    pub fn suitability_mut(&mut self) -> &mut OwnSuitability {
-        &mut self.suitability
+    pub fn fitness_mut(&mut self) -> &mut OwnFitness {
+        &mut self.fitness
     }
 
     pub fn remember_volumes(&mut self, volumes: Vec<MemberVolume>) {

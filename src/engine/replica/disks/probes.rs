@@ -16,6 +16,7 @@ use raft::Raft;
 use super::{Disks, OVERDUE};
 use crate::limits;
 use crate::replica::formation::Formation;
+use crate::replica::states::MemberStates;
 use crate::replica::{Control, Effects, Published, Request};
 
 const POLLED_PROBE_AFTER: Span = Span::millis(limits::POLLED_DISK_PROBE_MS);
@@ -130,6 +131,7 @@ impl Disks {
         now: Time,
         effects: &mut Effects,
         raft: &Raft,
+        states: &MemberStates,
         formation: &Formation,
         published: &Published,
     ) {
@@ -150,8 +152,8 @@ impl Disks {
                 effects.send_control(node, report(Probing::Request));
             }
             askers.insert(formation.id());
-            // Nothing relies on a sidelined member anyway, and a silent one would delay every check.
-            let awaited = peers().filter(|node| !raft.is_sidelined(now, *node)).chain([formation.id()]).collect();
+            // Nothing relies on an ineligible member anyway, and a silent one would delay every check.
+            let awaited = peers().filter(|node| states.is_eligible(now, raft, *node)).chain([formation.id()]).collect();
             *check = Check::Running { awaited, until: now + Span::millis(limits::DISK_CHECK_MS) };
         }
     }

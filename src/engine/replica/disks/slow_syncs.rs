@@ -1,4 +1,4 @@
-//! The one definition of a slow disk, for `status`, the server log and the choice of a leader (C-313).
+//! The one definition of a slow disk, for `status`, the server log and the choice of a leader.
 //!
 //! Healthy disks have isolated slow syncs, so an operator hears only of a run of them. A single one already keeps the
 //! role from this node until its next sync, because an idle disk gets only one probe before a hand-over.
@@ -8,7 +8,7 @@ use base::time::{Span, Time};
 use crate::replica::Effects;
 use crate::replica::published::slow_disk_note;
 
-const SLOW: Span = Span::millis(raft::limits::SLOW_MS);
+const SLOW: Span = Span::millis(crate::limits::SLOW_MS);
 /// The number of consecutive slow syncs from which a disk is reported.
 const REPORTED_FROM: u32 = 5;
 /// The least time between two warnings in the server log.

@@ -13,6 +13,7 @@ use protocol::message::{AppendReply, Attachment, Envelope, Message};
 use protocol::reply::Reason;
 use protocol::starts::StartReport;
 use raft::Raft;
+use raft::safety::rollbacks;
 
 use super::{Formation, ReceivedRefusal, is_known_by_url};
 use crate::replica::{Effects, Mark, NotAdmitted, Published, Seen, Settings, Stop};
@@ -57,11 +58,12 @@ fn has_forgotten(hello: &Hello, raft: &Raft, formation: &Formation) -> bool {
     if !formation.configuration().names(hello.node, hello.incarnation) {
         return false;
     }
+    let Some(peer) = raft.peer(hello.node) else { return false };
     // A peer in a later term than this leader's may have legitimately replaced the entries that it acknowledged.
-    let has_less = hello.life.durable < raft.acknowledged_by(hello.node) && hello.life.term <= raft.term();
+    let has_less = hello.life.durable < peer.matched && hello.life.term <= raft.term();
     match formation.is_another_start(hello) {
         true => has_less,
-        false => hello.life.now().is_some() && raft.rolled_back().any(|node| node == hello.node),
+        false => hello.life.now().is_some() && peer.is_rolled_back,
     }
 }
 
@@ -72,8 +74,9 @@ pub fn check_starts(effects: &mut Effects, raft: &Raft, formation: &mut Formatio
         formation.report_start(raft.is_leader(), effects);
     }
     // A rolled-back peer receives the refusal when it reconnects.
-    effects.disconnect.extend(raft.rolled_back().filter(|node| formation.is_connected(*node)));
-    if let Some(follower) = raft.outrun_by() {
+    let rolled_back = raft.peers().iter().filter(|peer| peer.is_rolled_back).map(|peer| peer.id);
+    effects.disconnect.extend(rolled_back.filter(|node| formation.is_connected(*node)));
+    if let Some(follower) = rollbacks::outrun_by(raft) {
         let text = format!(
             "node {follower} holds entries that this node, the leader of term {}, does not have any more: its data \
              directory, or its whole machine, was rolled back. This node exits",
@@ -119,11 +122,11 @@ pub fn intercept_other_history(
         _ if rivals_sole_voter && raft.configuration().pairing.epoch == 0 => {
             return stop(format!("node {from} leads this cluster"));
         }
-        _ if rivals_sole_voter || leads && raft.refutes(envelope) => {
-            raft.refute(now, from, term);
+        _ if rivals_sole_voter || leads && rollbacks::refutes(raft, envelope) => {
+            rollbacks::refute(raft, now, from, term);
             return Some(Intercepted::Fork { holder: formation.id() });
         }
-        _ if leads && raft.doubts(now, envelope) => {}
+        _ if leads && rollbacks::doubts(raft, now, envelope) => {}
         // Either of the two may be the rightful leader. The other one is refuted once it sends entries.
         _ if leads && term == raft.term() && raft.leader().is_some_and(|leader| leader != from) => {}
         // A leader of several voters trusts their majority more than one follower. The configuration in force
@@ -131,11 +134,11 @@ pub fn intercept_other_history(
         Message::AppendReply(AppendReply { attachment: Attachment::Refutation { epoch }, .. }) => {
             if *epoch < raft.configuration().pairing.epoch {
                 // The sender lacks the entry that began this epoch, so it is the copy.
-                raft.refute(now, from, term);
+                rollbacks::refute(raft, now, from, term);
             } else if is_alone(raft.configuration()) {
                 return stop(format!("node {from} holds committed entries that this node lacks"));
             } else if raft.is_leader() {
-                raft.note_refutation(from);
+                rollbacks::note_refutation(raft, from);
                 return Some(Intercepted::Fork { holder: from });
             }
         }
@@ -143,7 +146,7 @@ pub fn intercept_other_history(
         Message::PreVote { .. } | Message::RequestVote { .. } if is_alone(raft.configuration()) => {
             let known = raft.configuration();
             let may_be_former =
-                raft::may_lack_removals(known) || known.removed.iter().any(|disk| disk.incarnation == incarnation);
+                rollbacks::may_lack_removals(known) || known.removed.iter().any(|disk| disk.incarnation == incarnation);
             if !may_be_former && !known.names(from, incarnation) {
                 return stop(format!("node {from} is a voter of this cluster"));
             }
@@ -192,7 +195,7 @@ pub fn start_reported(
         return published.count_refused_message();
     }
     let seen = Seen { node, incarnation, start };
-    let decides = raft.is_some_and(|raft| raft.was_elected_without(seen.node));
+    let decides = raft.is_some_and(|raft| rollbacks::was_elected_without(raft, seen.node));
     if from == seen.node {
         formation.take_own_report(seen);
     } else if decides && formation.take_evidence(seen) {

@@ -27,6 +27,7 @@ use super::appender::Appender;
 use super::disks::Disks;
 use super::memory::{Memory, OwnCapacity};
 use super::snapshots::{Snapshots, history_in_file};
+use super::states::MemberStates;
 use crate::limits;
 
 pub use self::retention::Retention;
@@ -63,6 +64,7 @@ pub struct HistorySpace<'a> {
     pub budgets: &'a Budgets,
     pub capacity: &'a OwnCapacity,
     pub disks: &'a Disks,
+    pub states: &'a MemberStates,
     pub snapshots: &'a Snapshots,
 }
 
@@ -330,7 +332,7 @@ fn compaction_for_disk(raft: &Raft, store: &Store, space: &HistorySpace<'_>) -> 
     let own_max = space.snapshots.space().snapshot_bytes_max_now.filter(|_| !space.capacity.is_disk_short());
     let state = space.snapshots.state_size(store, space.memory);
     let of_volumes = space.disks.smallest_volume(state.keys_bytes()).map(|volume| state.max_on(volume.snapshot_max));
-    let snapshot_max = of_volumes.into_iter().chain(own_max).chain(raft.snapshot_max_of_majority()).min();
+    let snapshot_max = of_volumes.into_iter().chain(own_max).chain(space.states.snapshot_max_of_majority(raft)).min();
     // A removal turns keys into history at once, so only a limit on their sum is still valid after it.
     let allowed = snapshot_max.map(|max| state.history_within(max));
     let Some(allowed) = allowed.filter(|allowed| state.history_bytes > *allowed) else { return Index(0) };

@@ -28,7 +28,7 @@ pub enum Control {
     /// What the sender can hold in memory (C-98).
     Memory(MemoryReport),
     /// Whether the sender's disk makes progress, and whether the receiver is to probe its own (C-175). The
-    /// sender's ability to lead travels with that (C-313).
+    /// sender's ability to lead travels with that.
     Disk(DiskReport),
     /// A member call or its reply (C-132).
     Member(MemberMessage),

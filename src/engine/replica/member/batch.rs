@@ -8,6 +8,7 @@ use base::exit;
 use base::time::Time;
 use kv::Store;
 use protocol::{Entry, EntryKind, Index};
+use raft::safety::{digests, short_copy};
 
 use super::Member;
 use crate::limits::COPIED_COMMAND_BYTES_MAX;
@@ -62,7 +63,7 @@ impl Member {
         if has_committed || local.store.is_unfinished() {
             self.apply_committed(local);
         }
-        local.rules.appender(&mut self.raft, &local.store, &local.formation).keep_estimate(now, &mut local.effects);
+        appender!(&mut self.raft, local).keep_estimate(now, &mut local.effects);
         self.writes.renewals().answer_committed(&self.raft, &local.store, &mut local.effects);
         self.writes.settle_growth(&self.raft, &local.store, &local.memory);
         if has_committed {
@@ -100,7 +101,7 @@ impl Member {
         // A read under the read lease must find the downtime of the applied entries.
         local.published.set_downtime(local.store.downtime_ms());
         // The io threads must learn of the end of a read lease before this batch's messages leave (C-14).
-        let appender = local.rules.appender(&mut self.raft, &local.store, &local.formation);
+        let appender = appender!(&mut self.raft, local);
         local.lease.publish(&local.effects, &appender, &local.published);
     }
 
@@ -136,26 +137,28 @@ impl Member {
         if self.views.serve_waiting(now, &mut local.store, &local.settings, &mut local.effects) {
             local.chores.note_change();
         }
-        let mut appender = local.rules.appender(&mut self.raft, &local.store, &local.formation);
+        let mut appender = appender!(&mut self.raft, local);
         local.lease.renew(&mut appender, &local.published);
     }
 
     /// Returns whether it has reviewed the members' reports.
     fn watch_disks(&mut self, now: Time, local: &mut Local) -> bool {
-        let Local { disks, formation, store, memory, effects, .. } = local;
-        disks.request_probes(now, effects, &self.raft, formation, &local.published);
+        let Local { disks, formation, states, store, memory, effects, .. } = local;
+        disks.request_probes(now, effects, &self.raft, states, formation, &local.published);
         let state = OwnState {
             applied: store.applied(),
             do_entries_wait: memory.do_entries_wait(),
             is_stopping: local.is_stopping,
+            is_read_only: local.rules.is_read_only(),
             capacity: &local.capacity,
             space: self.snapshots.space(),
         };
-        let own = disks.judge(now, state, &mut self.raft, formation);
+        let own = disks.judge(now, state, &mut self.raft, states, formation);
         let is_review_due = disks.report(now, own, formation, effects);
         if is_review_due {
             let size = self.snapshots.state_size(store, memory);
-            local.names_changed |= disks.review_members(now, own, size, &mut self.raft, formation, &local.settings);
+            disks.collect_reports(now, own, &mut self.raft, states, formation, &local.settings);
+            local.names_changed |= disks.review_members(now, own, size, &self.raft, states, &local.settings);
         }
         for request in disks.settle_checks(now, effects, formation) {
             self.request(now, request, local);
@@ -167,21 +170,28 @@ impl Member {
     fn take_ready(&mut self, now: Time, local: &mut Local) {
         let Member { raft, ready, .. } = self;
         let effects = &mut local.effects;
+        // The majority's capacity decides which followers get entries.
+        local.states.update_capacities(now, raft);
+        let was_leader = raft.is_leader();
         if local.memory.do_entries_wait() {
             raft.ready_without_committed(now, ready);
         } else {
             effects.more |= raft.ready_append_first(now, ready);
+        }
+        // The member of a pair has just begun to lead alone, and has only itself as a majority.
+        if !was_leader {
+            local.states.update_capacities(now, raft);
         }
         self.vote_replies.handed_out(ready.append.as_ref());
         local.disks.handed_out(ready.append.as_ref());
         if let Some(append) = &ready.append {
             self.writes.note_appended(&append.entries);
         }
-        for text in raft.take_warnings() {
+        for text in digests::take_warnings(raft) {
             cautions::raise(Caution::UndecidedComparison, &text);
             effects.warnings.push(text);
         }
-        let mark = raft.diverged_index().map(|_| Mark::Diverged);
+        let mark = digests::diverged_index(raft).map(|_| Mark::Diverged);
         assert!(effects.append.is_none() || ready.append.is_none(), "one append at a time");
         effects.append = effects.append.take().or(ready.append.take());
         effects.messages.extend(ready.messages.drain(..).map(PeerMessage::Envelope));
@@ -266,8 +276,8 @@ impl Member {
         effects.more |= self.reads.note_leader(now, self.raft.leader());
         let mut checks = checks!(self, local);
         effects.more |= self.writes.propose_blocked(now, &mut checks, effects);
-        self.members.settle_transfer(now, effects, &local.lease, &checks.appender);
-        let before = std::mem::replace(&mut self.withheld_vote, self.raft.withheld_vote());
+        self.leadership.settle_transfer(now, effects, &local.lease, &checks.appender, &local.settings);
+        let before = std::mem::replace(&mut self.withheld_vote, short_copy::withheld_vote(&self.raft));
         local.names_changed |= before != self.withheld_vote;
     }
 
@@ -277,17 +287,25 @@ impl Member {
             calls.check_listing(now);
             local.names_changed = true;
         }
-        self.members.answer_changes(&self.raft, effects);
+        self.members.answer_changes(&self.raft, &self.leadership, effects);
         let last = self.raft.last();
-        let mut appender = local.rules.appender(&mut self.raft, &local.store, &local.formation);
-        effects.more |= calls.advance(now, &mut appender, &mut self.members, &mut local.disks, settings, effects);
-        self.members.change_if_due(now, local.witness.probation(), effects, &mut appender, settings);
+        let mut appender = appender!(&mut self.raft, local);
+        effects.more |= calls.advance(now, &mut appender, &mut self.leadership, &mut local.disks, settings, effects);
+        self.members.change_if_due(
+            now,
+            local.witness.probation(),
+            effects,
+            &mut self.leadership,
+            &mut appender,
+            settings,
+        );
         // A change of the voters that waits for the pair to be disarmed has had its turn, so arming cannot overtake it.
         if local.witness.is_in_use(appender.raft) {
             let disk = local.disks.condition().own;
             local.names_changed |= local.witness.advance(now, disk, &mut appender, settings, effects);
         }
-        local.names_changed |= self.members.yield_if_outranked(now, &mut appender, &mut local.disks, settings, effects);
+        local.names_changed |=
+            self.leadership.yield_if_outranked(now, &mut appender, &mut local.disks, settings, effects);
         stale_disks::check_starts(effects, &self.raft, &mut local.formation, settings);
         // A change of members takes effect when it is appended, and a routine input may have led to it.
         if self.raft.last() != last {
@@ -302,7 +320,7 @@ impl Member {
             return;
         }
         let effects = &mut local.effects;
-        let mut appender = local.rules.appender(&mut self.raft, &local.store, &local.formation);
+        let mut appender = appender!(&mut self.raft, local);
         let last = appender.raft.last();
         appender.ensure_base_level(now);
         effects.more |= appender.raft.last() != last;
@@ -311,8 +329,8 @@ impl Member {
     }
 
     fn answer_reads(&mut self, now: Time, local: &mut Local) {
-        let Local { store, formation, effects, .. } = local;
-        for (reader, index) in self.reads.take_granted(&self.raft, store, formation) {
+        let Local { store, effects, .. } = local;
+        for (reader, index) in self.reads.take_granted(&self.raft, store, &local.settings) {
             match reader {
                 Reader::IoLoop { io_loop, token } => {
                     effects.completions.push((io_loop, Completion::Read { token, result: Ok(index) }));

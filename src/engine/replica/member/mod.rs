@@ -5,11 +5,11 @@
 macro_rules! checks {
     ($member:ident, $local:ident) => {
         $crate::replica::writes::Checks {
-            appender: $local.rules.appender(&mut $member.raft, &$local.store, &$local.formation),
+            appender: appender!(&mut $member.raft, $local),
             memory: &mut $local.memory,
             capacity: &mut $local.capacity,
             users: &$local.users,
-            is_handing_over: $member.members.is_handing_over(),
+            is_handing_over: $member.leadership.is_handing_over(),
         }
     };
 }
@@ -23,10 +23,13 @@ use kv::Restored;
 use protocol::format::{ClusterIdentity, Hello};
 use protocol::message::{Envelope, Message};
 use protocol::{EntryId, EntryKind, Index, NodeId};
+use raft::safety::rollbacks;
+use raft::safety::short_copy::WithheldVote;
 use raft::{Proposal, Raft};
 
 use super::formation::stale_disks::Intercepted;
 use super::formation::{Formation, Sender, VoteReplies, stale_disks};
+use super::leadership::Leadership;
 use super::local::Local;
 use super::membership::{Members, change_members};
 use super::queue::QueuedWrite;
@@ -41,11 +44,12 @@ pub(super) struct Member {
     reads: Reads,
     views: Views,
     members: Members,
+    leadership: Leadership,
     snapshots: Snapshots,
     vote_replies: VoteReplies,
     replay: readiness::Replay,
     /// As of the last batch, to notice when it must be published again.
-    withheld_vote: Option<raft::WithheldVote>,
+    withheld_vote: Option<WithheldVote>,
     /// Reused from batch to batch.
     ready: raft::Ready,
 }
@@ -74,6 +78,7 @@ impl Member {
             reads: Reads::default(),
             views: Views::default(),
             members: Members::default(),
+            leadership: Leadership::default(),
             snapshots: Snapshots::new(applied, newest),
             vote_replies: VoteReplies::default(),
             replay: readiness::Replay::default(),
@@ -125,8 +130,8 @@ impl Member {
         &mut self.writes
     }
 
-    pub fn members(&self) -> &Members {
-        &self.members
+    pub fn leadership(&self) -> &Leadership {
+        &self.leadership
     }
 
     pub fn vote_replies(&self) -> &VoteReplies {
@@ -164,12 +169,29 @@ impl Member {
                 local.disks.hold(request)
             }
             Request::Lead { reply_to, member } => {
-                let mut appender = local.rules.appender(&mut self.raft, &local.store, &local.formation);
-                self.members.request_transfer(now, reply_to, member, &mut appender, &mut local.effects);
+                let mut appender = appender!(&mut self.raft, local);
+                self.leadership.request_transfer(
+                    now,
+                    reply_to,
+                    member,
+                    &mut appender,
+                    &local.settings,
+                    &mut local.effects,
+                );
             }
             Request::Change { reply_to, change } => {
-                let mut appender = local.rules.appender(&mut self.raft, &local.store, &local.formation);
-                self.members.request_change(now, reply_to, &change, &mut appender, &local.settings, &mut local.effects);
+                let mut appender = appender!(&mut self.raft, local);
+                let result = self.members.request_change(
+                    now,
+                    reply_to,
+                    &change,
+                    &mut self.leadership,
+                    &mut appender,
+                    &local.settings,
+                );
+                if let Some(result) = result {
+                    local.effects.completions.push((reply_to.io_loop, Completion::Changed { reply_to, result }));
+                }
             }
             _ => local.request(now, request),
         }
@@ -202,6 +224,7 @@ impl Member {
         let budgets = &local.settings.budgets;
         self.vote_replies.received(&envelope);
         local.witness.heard(now, from);
+        local.states.note_call(now, &self.raft, &envelope);
         match envelope.message {
             Message::Format(_) => {}
             Message::Watched => {
@@ -223,6 +246,7 @@ impl Member {
     /// Runs the timers that are due, after all other input of the batch.
     pub fn tick(&mut self, now: Time, local: &mut Local) {
         self.raft.step(now, raft::Input::Tick);
+        self.leadership.tick(now, &mut appender!(&mut self.raft, local), &local.settings);
         self.writes.expire(now, &mut local.effects);
         self.reads.expire(now, &local.store, &local.memory, &mut local.effects);
         self.snapshots.expire_askers(now, &mut local.effects);
@@ -244,16 +268,17 @@ impl Member {
         local.witness.persisted(sequence);
         local.disks.persisted(now, sequence, Span::micros(sync_us.into()), &self.raft);
         self.raft.step(now, raft::Input::Persisted { sequence, queue_us, sync_us });
+        self.leadership.persisted(now, sequence, &self.raft, &local.settings);
     }
 
     /// Tells the leader if a refused peer lacks a start that this node has recorded. The leader itself logs when it
     /// will admit the peer.
     pub fn refused(&mut self, now: Time, hello: &Hello, local: &mut Local) {
-        let Local { formation, settings, effects, .. } = local;
         if let Some(leader) = self.raft.leader() {
-            formation.report_missing_start(hello, leader, effects);
+            local.formation.report_missing_start(hello, leader, &mut local.effects);
         }
-        self.members.announce_replacement(now, hello.node, &self.raft, formation, settings, effects);
+        let appender = appender!(&mut self.raft, local);
+        self.members.announce_replacement(now, hello.node, &appender, &local.settings, &mut local.effects);
     }
 
     pub fn snapshot_taken(&mut self, now: Time, result: Result<SnapshotFile, NotTaken>, local: &mut Local) {
@@ -286,7 +311,8 @@ impl Member {
     /// Handles the finding that the snapshot which `from` has offered belongs to another history.
     pub fn snapshot_refuted(&mut self, now: Time, from: NodeId, local: &mut Local) {
         if self.raft.leader() == Some(from) {
-            self.raft.refute(now, from, self.raft.term());
+            let term = self.raft.term();
+            rollbacks::refute(&mut self.raft, now, from, term);
             local.report_fork(now, local.formation.id());
         }
     }
@@ -308,13 +334,13 @@ impl Member {
     }
 
     pub fn about_to_stop(&mut self, now: Time, local: &mut Local) {
-        let mut appender = local.rules.appender(&mut self.raft, &local.store, &local.formation);
-        self.members.about_to_stop(now, &mut appender);
+        let mut appender = appender!(&mut self.raft, local);
+        self.leadership.about_to_stop(now, &mut appender, &local.settings);
     }
 
     pub fn hand_over(&mut self, now: Time, local: &mut Local) {
-        let mut appender = local.rules.appender(&mut self.raft, &local.store, &local.formation);
-        self.members.hand_over(now, &mut appender);
+        let mut appender = appender!(&mut self.raft, local);
+        self.leadership.hand_over(now, &mut appender, &local.settings);
     }
 
     pub fn change_members(
@@ -323,7 +349,7 @@ impl Member {
         change: &Change,
         local: &mut Local,
     ) -> Result<Option<EntryId>, NotChanged> {
-        let mut appender = local.rules.appender(&mut self.raft, &local.store, &local.formation);
+        let mut appender = appender!(&mut self.raft, local);
         change_members(now, change, &mut appender, &local.settings)
     }
 
@@ -332,7 +358,7 @@ impl Member {
             self.writes.next_deadline(),
             self.reads.next_deadline(),
             self.views.next_deadline(),
-            self.members.next_deadline(),
+            self.leadership.next_deadline(),
             self.snapshots.next_deadline(),
             local.memory.next_deadline(),
             local.disks.next_deadline(&self.raft),
@@ -347,7 +373,7 @@ impl Member {
     pub fn assert_invariants(&self, local: &Local) {
         self.writes.assert_invariants(&self.raft, &local.store);
         self.reads.assert_invariants();
-        self.members.assert_invariants();
+        self.members.assert_invariants(&self.leadership);
         self.snapshots.assert_invariants(&local.store);
         local.rules.assert_invariants(&self.raft);
         self.assert_plan_is_current(local);

@@ -15,6 +15,7 @@ macro_rules! history_space {
             budgets: &$local.settings.budgets,
             capacity: &$local.capacity,
             disks: &$local.disks,
+            states: &$local.states,
             snapshots: &$member.snapshots,
         }
     };
@@ -37,7 +38,7 @@ impl Member {
     /// A node does so while it delays or restricts writes.
     #[inline]
     pub(super) fn plans_in_every_batch(&self, local: &Local) -> bool {
-        !local.memory.is_plan_reusable(&self.raft) || !local.capacity.is_unrestricted(&self.raft)
+        !local.memory.is_plan_reusable(&self.raft) || !local.capacity.is_unrestricted(&self.raft, &local.states)
     }
 
     fn plan(&mut self, now: Time, local: &mut Local) {
@@ -47,7 +48,7 @@ impl Member {
         let plan = memory.make_plan(now, effects, &self.raft, store, capacity, budgets);
         memory.carry_out(plan, effects, store, published, budgets);
         memory.update_limits(effects, &self.raft, formation, budgets);
-        if capacity.update(now, &mut self.raft, formation, memory, budgets) {
+        if capacity.update(now, &mut self.raft, &mut local.states, formation, memory, budgets) {
             effects.conditions.push(capacity.describe_fullness(store, memory, budgets));
         }
         local.chores.planned(now, plan.valid_until);
@@ -59,7 +60,7 @@ impl Member {
         let is_due = local.chores.has_changes() || has_reviewed_members || local.trimming.is_due(now, &local.store);
         // The log must end where the last safety copy does.
         if is_due && !self.snapshots.is_finishing() {
-            let mut appender = local.rules.appender(&mut self.raft, &local.store, &local.formation);
+            let mut appender = appender!(&mut self.raft, local);
             local.trimming.trim_if_due(now, &mut local.effects, &mut appender, &history_space!(self, local));
         }
     }

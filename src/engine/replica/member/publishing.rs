@@ -1,9 +1,13 @@
 //! Collects the numbers that a member publishes after each batch.
 
 use base::time::Time;
+use protocol::reply::Role;
+use raft::Raft;
+use raft::safety::rollbacks;
 
 use super::Member;
 use crate::replica::local::Local;
+use crate::replica::states::awaits_vote;
 use crate::replica::{Figures, Numbers, Standing, StateSize, Wait};
 
 impl Member {
@@ -16,7 +20,7 @@ impl Member {
             Some(_) => Standing::Leads,
         });
         let numbers = Numbers {
-            role: raft.status_role(),
+            role: role_of(raft),
             term: raft.term(),
             largest_entry: self.writes.largest_entry(),
             leader: raft.leader(),
@@ -25,15 +29,15 @@ impl Member {
             has_fallen_behind: disks.has_fallen_behind(now),
             needs_snapshot: raft.needs_snapshot(),
             is_second_cluster: formation.is_second_cluster(),
-            awaits_vote: raft.awaits_vote(),
+            awaits_vote: awaits_vote(raft, settings),
             replayed_at: self.replay.advance(raft, store.applied()),
             last_index: raft.last().index,
             last_term: raft.last().term,
             commit: raft.commit_index(),
-            durable_commit: raft.durable_commit(),
+            durable_commit: rollbacks::durable_commit(raft),
             applied: store.applied(),
             durable: raft.durable_index(),
-            own_capacity: capacity.for_writes(raft.capacity()),
+            own_capacity: capacity.for_writes(local.states.capacity(raft)),
             leader_capacity: disks.condition().leader_capacity,
             writes_refused: capacity.refused_writes(),
             paused: self.writes.is_blocked()
@@ -45,7 +49,7 @@ impl Member {
         published.waits.set(now, Wait::of(&numbers, last, !memory.delayed().is_empty()));
         // An estimate that counts from no time stands still.
         published.set_log_time(
-            if raft.is_frozen() { Time::NEVER } else { now },
+            if local.rules.is_read_only() { Time::NEVER } else { now },
             raft.log_time(now),
             self.snapshots.log_time(),
         );
@@ -91,5 +95,15 @@ impl Member {
             && figures.is_memory_full == published.is_memory_full()
             && store.history_status().compacted == published.compacted();
         assert!(is_current, "C-270: the batch that changes a figure publishes it: {figures:?}");
+    }
+}
+
+/// The role as status reports show it.
+fn role_of(raft: &Raft) -> Role {
+    match raft.role() {
+        raft::Role::Follower(_) if raft.is_voter() => Role::Follower,
+        raft::Role::Follower(_) => Role::Learner,
+        raft::Role::PreCandidate(_) | raft::Role::Candidate(_) => Role::Candidate,
+        raft::Role::Leader(_) => Role::Leader,
     }
 }

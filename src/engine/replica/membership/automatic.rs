@@ -7,6 +7,7 @@ use raft::Raft;
 
 use super::changes::user_of_addresses;
 use crate::limits;
+use crate::replica::appender::{Appender, LogRules};
 use crate::replica::formation::Formation;
 use crate::replica::published::Waiting;
 use crate::replica::{MemberChange, Settings, awaits_promotion, is_listed_as_learner};
@@ -17,20 +18,24 @@ use crate::replica::{MemberChange, Settings, awaits_promotion, is_listed_as_lear
 pub fn change_due(
     now: Time,
     probation: Span,
-    raft: &Raft,
-    formation: &Formation,
+    Appender { raft, states, formation, .. }: &Appender<'_>,
     settings: &Settings,
 ) -> Option<MemberChange> {
     let configuration = raft.configuration();
-    // A member that is listed as a voter serves nothing without its vote, so it gets no period of probation.
-    let is_fit = |node| match is_listed_as_learner(configuration, node) {
-        true => raft.has_caught_up(now, node),
-        false => raft.is_in_sync(now, node),
-    };
     let is_demoted = |node| configuration.pairing.demoted == Some(node);
-    let is_on_probation = |node| is_demoted(node) && !raft.has_been_in_sync(now, node, probation);
-    let is_due =
-        |learner: &&Learner| learner.is_to_vote && is_fit(learner.member.id) && !is_on_probation(learner.member.id);
+    let is_silent_for = |node, timeout| raft.peer(node).is_some_and(|peer| now.since(peer.contacted) >= timeout);
+    let is_due = |learner: &&Learner| {
+        let node = learner.member.id;
+        // A member that is listed as a voter serves nothing without its vote, so it need not show that it stays in sync.
+        let mut wait = Span::ZERO;
+        if is_listed_as_learner(configuration, node) {
+            wait = settings.tuning.election_timeout_min;
+        }
+        if is_demoted(node) {
+            wait = wait.max(probation);
+        }
+        learner.is_to_vote && states.time_in_sync(now, raft, node) >= Some(wait)
+    };
     if let Some(Learner { member, .. }) = configuration.learners.iter().find(is_due) {
         return Some(MemberChange::Promote { node: member.id, incarnation: member.incarnation });
     }
@@ -42,14 +47,14 @@ pub fn change_due(
             // The node itself reports the loss (C-34). If the reporter is a copy, the real member is silent only
             // briefly.
             let timeout = Span::millis(limits::DAMAGED_SILENCE_MS);
-            return !formation.is_disk_connected(member) && raft.is_silent(now, member.id, timeout);
+            return !formation.is_disk_connected(member) && is_silent_for(member.id, timeout);
         }
         let timeout = match configuration.is_voter(member.id) || is_demoted(member.id) {
             // The operator's time to mount the volume begins when the new disk appears.
             true => settings.replace_lost_after.filter(|delay| now.since(waiting.since) >= *delay),
             false => Some(settings.tuning.election_timeout_min), // a learner has no vote to lose
         };
-        !formation.is_disk_connected(member) && timeout.is_some_and(|timeout| raft.is_silent(now, member.id, timeout))
+        !formation.is_disk_connected(member) && timeout.is_some_and(|timeout| is_silent_for(member.id, timeout))
     };
     let mut replaced = formation.waits_now(now).filter_map(|waiting| {
         let known = configuration.member(waiting.member.id).filter(|member| is_lost(waiting, member))?;
@@ -91,10 +96,11 @@ fn new_node(now: Time, configuration: &Configuration, formation: &Formation, set
 pub fn replacements<'a>(
     now: Time,
     raft: &Raft,
+    rules: &LogRules,
     formation: &'a Formation,
     settings: &Settings,
 ) -> impl Iterator<Item = (&'a Waiting, Time)> {
-    let delay = settings.replace_lost_after.filter(|_| raft.is_leader() && !raft.is_frozen());
+    let delay = settings.replace_lost_after.filter(|_| raft.is_leader() && !rules.is_read_only());
     formation.waits_now(now).filter_map(move |waiting| {
         let mut voters = formation.configuration().voters.iter();
         let lost = voters.find(|voter| voter.id == waiting.member.id)?;

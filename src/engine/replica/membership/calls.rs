@@ -13,11 +13,13 @@ use raft::Raft;
 
 use super::changes::{append_membership, check_membership, fate_of_change, would_leave_quorum};
 use super::roster::Step;
-use super::{Members, change_members, roster};
+use super::{change_members, roster};
 use crate::limits;
 use crate::replica::appender::Appender;
 use crate::replica::disks::Disks;
 use crate::replica::formation::Formation;
+use crate::replica::leadership::Leadership;
+use crate::replica::states::awaits_vote;
 use crate::replica::{Called, Change, Completion, Control, Effects, MemberChange, NotChanged, ReplyTo, Settings};
 
 #[derive(Debug)]
@@ -154,7 +156,7 @@ impl MemberCalls {
         &mut self,
         now: Time,
         appender: &mut Appender<'_>,
-        members: &mut Members,
+        leadership: &mut Leadership,
         disks: &mut Disks,
         settings: &Settings,
         effects: &mut Effects,
@@ -166,14 +168,14 @@ impl MemberCalls {
             return false;
         }
         self.send_calls(now, appender.raft, appender.formation, effects);
-        let before = (appender.raft.last(), members.is_handing_over());
+        let before = (appender.raft.last(), leadership.is_handing_over());
         self.serve_calls(now, appender.formation, effects, |first| match first.entry {
             Some((entry, node)) => fate_of_change(entry, appender.raft).map(|is_committed| {
                 is_committed.then_some(Done { node, index: entry.index }).ok_or(CallError::Unknown)
             }),
-            None => serve_call(now, first, appender, members, disks, settings).transpose(),
+            None => serve_call(now, first, appender, leadership, disks, settings).transpose(),
         });
-        let has_acted = (appender.raft.last(), members.is_handing_over()) != before;
+        let has_acted = (appender.raft.last(), leadership.is_handing_over()) != before;
         self.finish_calls(now, Some(appender.raft), appender.formation, effects);
         has_acted || disks.is_check_wanted()
     }
@@ -194,7 +196,7 @@ impl MemberCalls {
         self.publish_due = Time::NEVER;
         let own = formation.id();
         let committed = raft.committed_configuration();
-        if raft.awaits_vote() || self.made.iter().any(|made| made.reply_to.is_none()) {
+        if awaits_vote(raft, settings) || self.made.iter().any(|made| made.reply_to.is_none()) {
             return;
         }
         let call = MemberCall::Publish(settings.description.clone());
@@ -309,14 +311,14 @@ fn serve_call(
     now: Time,
     received: &mut Received,
     appender: &mut Appender<'_>,
-    members: &mut Members,
+    leadership: &mut Leadership,
     disks: &mut Disks,
     settings: &Settings,
 ) -> Result<Option<Done>, CallError> {
     if !appender.raft.is_leader() {
         return Err(CallError::NoLeader);
     }
-    if !appender.raft.is_configuration_committed() || members.is_handing_over() {
+    if !appender.raft.is_configuration_committed() || leadership.is_handing_over() {
         return Ok(None);
     }
     let index = appender.raft.commit_index();
@@ -329,7 +331,7 @@ fn serve_call(
         }
         Step::Change(_) if disks.must_await_check(now, appender.raft) => Err(NotChanged::Busy),
         Step::Change(MemberChange::Remove { node, .. }) if node == appender.formation.id() => {
-            Err(step_aside(now, appender, members))
+            Err(step_aside(now, appender, leadership, settings))
         }
         Step::Change(change) => change_members(now, &Change { change, is_rehearsal: false }, appender, settings),
     };
@@ -344,13 +346,13 @@ fn serve_call(
 
 /// Hands the leadership over, because the successor must remove this node (C-35). Returns why it is not removed
 /// now.
-fn step_aside(now: Time, appender: &mut Appender<'_>, members: &mut Members) -> NotChanged {
+fn step_aside(now: Time, appender: &mut Appender<'_>, leadership: &mut Leadership, settings: &Settings) -> NotChanged {
     if would_leave_quorum(now, appender) {
-        members.hand_over(now, appender);
+        leadership.hand_over(now, appender, settings);
     }
     if appender.raft.configuration().voters.len() == 1 {
         NotChanged::LeadsAlone
-    } else if members.is_handing_over() || appender.raft.awaits_first_replies(now) {
+    } else if leadership.is_handing_over() || appender.states.awaits_first_replies(now, appender.raft) {
         NotChanged::Busy
     } else {
         NotChanged::NoQuorum

@@ -24,7 +24,7 @@ pub fn change_members(
     let current = appender.raft.configuration();
     let Some(next) = changed(current, &change.change)? else { return Ok(None) };
     if let MemberChange::Admit { member, .. } = &change.change {
-        if appender.raft.is_frozen() {
+        if appender.rules.is_read_only() {
             return Err(NotChanged::Frozen);
         }
         if current.member(member.id).is_some_and(|known| appender.formation.is_disk_connected(known)) {
@@ -37,7 +37,7 @@ pub fn change_members(
         return Err(NotChanged::Taken(other));
     }
     if let MemberChange::Promote { node, .. } = change.change
-        && !appender.raft.is_in_sync(now, node)
+        && appender.states.time_in_sync(now, appender.raft, node).is_none()
     {
         return Err(NotChanged::Behind);
     }
@@ -46,8 +46,8 @@ pub fn change_members(
         return Err(NotChanged::LeadsAlone);
     }
     check_membership(&next, appender)?;
-    if !appender.raft.would_have_quorum(now, &next) {
-        return Err(lack_of_quorum(now, appender.raft));
+    if !appender.states.would_have_quorum(now, appender.raft, &next) {
+        return Err(lack_of_quorum(now, appender));
     }
     if change.is_rehearsal {
         return Ok(None);
@@ -91,15 +91,12 @@ pub fn fate_of_change(id: EntryId, raft: &Raft) -> Option<bool> {
 pub fn would_leave_quorum(now: Time, appender: &Appender<'_>) -> bool {
     let mut next = Configuration::clone(appender.raft.configuration());
     remove_member(&mut next, appender.formation.id(), true);
-    appender.raft.would_have_quorum(now, &next)
+    appender.states.would_have_quorum(now, appender.raft, &next)
 }
 
 /// Why a change without a quorum is refused. A new leader may merely not have heard from all voters yet.
-pub fn lack_of_quorum(now: Time, raft: &Raft) -> NotChanged {
-    match raft.awaits_first_replies(now) {
-        true => NotChanged::Busy,
-        false => NotChanged::NoQuorum,
-    }
+pub fn lack_of_quorum(now: Time, appender: &Appender<'_>) -> NotChanged {
+    if appender.states.awaits_first_replies(now, appender.raft) { NotChanged::Busy } else { NotChanged::NoQuorum }
 }
 
 /// Another member or a reservation that has one of the addresses of `member`. The client addresses that come from URLs

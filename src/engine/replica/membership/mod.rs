@@ -8,8 +8,6 @@ mod automatic;
 mod calls;
 mod changes;
 pub mod roster;
-mod transfer;
-mod yielding;
 
 use base::time::{Span, Time};
 use protocol::{EntryId, NodeId};
@@ -17,10 +15,9 @@ use raft::Raft;
 
 use self::automatic::{change_due, describe};
 use self::changes::{fate_of_change, lack_of_quorum};
-use self::transfer::Transfer;
-use self::yielding::Yielding;
 use super::appender::Appender;
 use super::formation::Formation;
+use super::leadership::{Leadership, successors};
 use super::published::countdown;
 use super::{Change, Completion, Effects, MemberChange, NotChanged, ReplyTo, Settings};
 use crate::limits;
@@ -29,7 +26,7 @@ pub use self::automatic::replacements;
 pub use self::calls::MemberCalls;
 pub use self::changes::{change_members, changed, check_membership, would_leave_quorum};
 
-/// The membership changes and the leadership transfer in progress.
+/// The membership changes in progress.
 #[derive(Debug, Default)]
 pub struct Members {
     /// The entry of a requested change, and the client that waits for it.
@@ -43,41 +40,38 @@ pub struct Members {
     next_move_attempt: Time,
     /// When to log the next countdown message for a data directory that is about to be replaced.
     next_countdown: Time,
-    transfer: Option<Transfer>,
-    yielding: Yielding,
 }
 
 impl Members {
-    /// Handles an operator's request for a membership change.
+    /// Handles an operator's request for a membership change. Returns its result, unless that comes later.
     pub fn request_change(
         &mut self,
         now: Time,
         reply_to: ReplyTo,
         change: &Change,
+        leadership: &mut Leadership,
         appender: &mut Appender<'_>,
         settings: &Settings,
-        effects: &mut Effects,
-    ) {
-        let result = match change.change {
-            MemberChange::Remove { node, incarnation }
-                if (node, incarnation) == (settings.id, settings.incarnation) && appender.raft.is_leader() =>
-            {
-                let can_go = appender.raft.successors(now).next().is_some();
-                match change.is_rehearsal {
-                    _ if can_go && !would_leave_quorum(now, appender) => Err(lack_of_quorum(now, appender.raft)),
-                    _ if !can_go && appender.raft.awaits_first_replies(now) => Err(NotChanged::Busy),
-                    true if can_go => Ok(None),
-                    true => Err(NotChanged::LeadsAlone),
-                    false => return self.leave(now, reply_to, appender, effects),
-                }
+    ) -> Option<Result<(), NotChanged>> {
+        let own_removal = MemberChange::Remove { node: settings.id, incarnation: settings.incarnation };
+        if change.change == own_removal && appender.raft.is_leader() {
+            let result = self.check_leaving(now, change.is_rehearsal, appender, settings);
+            if result.is_err() || change.is_rehearsal {
+                return Some(result);
             }
-            _ => change_members(now, change, appender, settings),
-        };
-        match result {
-            Ok(None) => answer_change(reply_to, Ok(()), effects),
-            Ok(Some(id)) if self.asked.is_none() => self.asked = Some((id, reply_to)),
-            Ok(Some(_)) => answer_change(reply_to, Err(NotChanged::Unknown), effects),
-            Err(why) => answer_change(reply_to, Err(why), effects),
+            // The new leader removes this node when the client retries.
+            leadership.hand_over(now, appender, settings);
+            self.leaves = Some(reply_to);
+            return None;
+        }
+        match change_members(now, change, appender, settings) {
+            Ok(None) => Some(Ok(())),
+            Ok(Some(_)) if self.asked.is_some() => Some(Err(NotChanged::Unknown)),
+            Ok(Some(id)) => {
+                self.asked = Some((id, reply_to));
+                None
+            }
+            Err(why) => Some(Err(why)),
         }
     }
 
@@ -87,6 +81,7 @@ impl Members {
         now: Time,
         probation: Span,
         effects: &mut Effects,
+        leadership: &mut Leadership,
         appender: &mut Appender<'_>,
         settings: &Settings,
     ) {
@@ -94,13 +89,13 @@ impl Members {
             && appender.raft.is_configuration_committed()
             && appender.raft.transferring().is_none()
         {
-            if let Some(change) = change_due(now, probation, appender.raft, appender.formation, settings) {
+            if let Some(change) = change_due(now, probation, appender, settings) {
                 let notice = describe(&change, appender.raft.configuration());
                 let was_made = change_members(now, &Change { change, is_rehearsal: false }, appender, settings);
                 effects.notices.extend(matches!(was_made, Ok(Some(_))).then_some(notice));
                 effects.more |= was_made.is_ok();
             } else {
-                effects.more |= self.hand_over_if_moved(now, appender, settings);
+                effects.more |= self.hand_over_if_moved(now, leadership, appender, settings);
             }
         }
     }
@@ -108,17 +103,23 @@ impl Members {
     /// Transfers leadership if this node's addresses have changed, because only another leader can verify and record
     /// them (C-37). The number of attempts is limited, in case the addresses are wrong. Returns whether a transfer has
     /// begun.
-    fn hand_over_if_moved(&mut self, now: Time, appender: &mut Appender<'_>, settings: &Settings) -> bool {
+    fn hand_over_if_moved(
+        &mut self,
+        now: Time,
+        leadership: &mut Leadership,
+        appender: &mut Appender<'_>,
+        settings: &Settings,
+    ) -> bool {
         let Members { move_attempts, next_move_attempt, .. } = *self;
-        if move_attempts == 0 || now < next_move_attempt || self.is_handing_over() {
+        if move_attempts == 0 || now < next_move_attempt || leadership.is_handing_over() {
             return false;
         }
         if !appender.formation.has_moved() {
             self.move_attempts = 0;
             return false;
         }
-        self.hand_over(now, appender);
-        let has_begun = self.is_handing_over();
+        leadership.hand_over(now, appender, settings);
+        let has_begun = leadership.is_handing_over();
         let tuning = &settings.tuning;
         self.move_attempts -= u32::from(has_begun);
         self.next_move_attempt = now + if has_begun { tuning.election_timeout_min.times(5) } else { tuning.heartbeat };
@@ -130,12 +131,11 @@ impl Members {
         &mut self,
         now: Time,
         node: NodeId,
-        raft: &Raft,
-        formation: &Formation,
+        Appender { raft, rules, formation, .. }: &Appender<'_>,
         settings: &Settings,
         effects: &mut Effects,
     ) {
-        let due = replacements(now, raft, formation, settings)
+        let due = replacements(now, raft, rules, formation, settings)
             .find(|(waiting, _)| waiting.member.id == node)
             .map(|(_, due)| due);
         if let Some(due) = due.filter(|_| now >= self.next_countdown) {
@@ -144,23 +144,32 @@ impl Members {
         }
     }
 
-    /// Starts the removal of this node, the leader, by transferring leadership. The new leader removes it when the
-    /// client retries.
-    fn leave(&mut self, now: Time, reply_to: ReplyTo, appender: &mut Appender<'_>, effects: &mut Effects) {
-        let is_alone = appender.formation.configuration().voters.len() == 1;
-        if is_alone || self.leaves.is_some() {
-            return answer_change(
-                reply_to,
-                Err(if is_alone { NotChanged::NoQuorum } else { NotChanged::Busy }),
-                effects,
-            );
+    /// Leader only: checks that it may hand over its role in order to be removed.
+    fn check_leaving(
+        &self,
+        now: Time,
+        is_rehearsal: bool,
+        appender: &Appender<'_>,
+        settings: &Settings,
+    ) -> Result<(), NotChanged> {
+        let can_go = !successors(now, appender, settings).is_empty();
+        if can_go && !would_leave_quorum(now, appender) {
+            Err(lack_of_quorum(now, appender))
+        } else if !can_go && appender.states.awaits_first_replies(now, appender.raft) {
+            Err(NotChanged::Busy)
+        } else if is_rehearsal {
+            if can_go { Ok(()) } else { Err(NotChanged::LeadsAlone) }
+        } else if appender.formation.configuration().voters.len() == 1 {
+            Err(NotChanged::NoQuorum)
+        } else if self.leaves.is_some() {
+            Err(NotChanged::Busy)
+        } else {
+            Ok(())
         }
-        self.hand_over(now, appender);
-        self.leaves = Some(reply_to);
     }
 
     /// Answers the requests whose change or transfer has ended.
-    pub fn answer_changes(&mut self, raft: &Raft, effects: &mut Effects) {
+    pub fn answer_changes(&mut self, raft: &Raft, leadership: &Leadership, effects: &mut Effects) {
         let leader = raft.leader();
         let is_leader = raft.is_leader();
         if let Some((id, reply_to)) = self.asked
@@ -169,7 +178,7 @@ impl Members {
             self.asked = None;
             answer_change(reply_to, is_committed.then_some(()).ok_or(NotChanged::Unknown), effects);
         }
-        if !self.is_handing_over()
+        if !leadership.is_handing_over()
             && let Some(reply_to) = self.leaves.take()
         {
             let why = if is_leader { NotChanged::LeadsAlone } else { NotChanged::NotLeader(leader) };
@@ -182,8 +191,8 @@ impl Members {
         self.move_attempts = limits::MOVE_ATTEMPTS_MAX;
     }
 
-    pub fn assert_invariants(&self) {
-        assert!(self.leaves.is_none() || self.is_handing_over(), "a leader leaves by a transfer");
+    pub fn assert_invariants(&self, leadership: &Leadership) {
+        assert!(self.leaves.is_none() || leadership.is_handing_over(), "a leader leaves by a transfer");
     }
 }
 

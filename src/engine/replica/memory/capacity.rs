@@ -29,6 +29,7 @@ use super::Memory;
 use crate::limits;
 use crate::replica::ConditionChange;
 use crate::replica::formation::Formation;
+use crate::replica::states::MemberStates;
 
 /// A store that has just become full still accepts updates that enlarge a value by this many bytes, such as the
 /// heartbeats of Kubernetes.
@@ -130,19 +131,19 @@ impl OwnCapacity {
     /// Whether all writes are accepted, and were at the last [`OwnCapacity::update`]. Another update then changes
     /// nothing, unless the memory plan, the disk or the size limit has changed.
     #[inline]
-    pub fn is_unrestricted(&self, raft: &Raft) -> bool {
+    pub fn is_unrestricted(&self, raft: &Raft, states: &MemberStates) -> bool {
         let is_full = self.is_full() || self.of_own_memory > Fullness::Below;
         !is_full
-            && raft.capacity() == Capacity::Enough
+            && states.capacity(raft) == Capacity::Enough
             && !self.is_disk_short()
             && self.history_yield == HistoryYield::NotBegun
     }
 
-    /// The capacity for writes, given Raft's. A majority decides about disk space and `state-bytes-max`, but a member
+    /// The capacity for writes, given the members'. A majority decides about disk space and `state-bytes-max`, but a member
     /// that runs out of memory would stop, so the smallest decides about memory.
     #[inline]
-    pub fn for_writes(&self, of_raft: Capacity) -> Capacity {
-        of_raft.max(self.of_memory.max(self.of_shared_limit).capacity())
+    pub fn for_writes(&self, of_members: Capacity) -> Capacity {
+        of_members.max(self.of_memory.max(self.of_shared_limit).capacity())
     }
 
     /// Sets the capacity that the free disk space allows.
@@ -167,12 +168,13 @@ impl OwnCapacity {
         self.of_state > Fullness::Below && self.state_bytes_max() != budgets.state
     }
 
-    /// Recomputes the capacity and passes it to Raft. Called after each memory plan. Returns whether the store has
+    /// Recomputes the capacity and passes it to `states`. Called after each memory plan. Returns whether the store has
     /// become full, or has ceased to be.
     pub fn update(
         &mut self,
         now: Time,
         raft: &mut Raft,
+        states: &mut MemberStates,
         formation: &Formation,
         memory: &Memory,
         budgets: &Budgets,
@@ -187,19 +189,19 @@ impl OwnCapacity {
             && (!self.is_setting_reached(budgets) || memory.is_state_limit_shared(self.state_bytes_max(), formation));
         self.of_shared_limit = if is_limit_shared { self.of_state } else { Fullness::Below };
         let of_own_limit = if is_limit_shared { Fullness::Below } else { self.of_state };
-        raft.set_capacity(self.disk.lower(of_own_limit.capacity()));
-        if !self.is_unrestricted(raft) {
+        states.set_capacity(raft, self.disk.lower(of_own_limit.capacity()));
+        if !self.is_unrestricted(raft, states) {
             // The writes and the report of this batch must know whether the others have more, or a shortage has ended.
-            raft.update_capacities(now);
+            states.update_capacities(now, raft);
         }
         self.history_yield = match self.history_yield {
-            _ if raft.capacity() == Capacity::Enough => HistoryYield::NotBegun,
+            _ if states.capacity(raft) == Capacity::Enough => HistoryYield::NotBegun,
             HistoryYield::Until(end) if now >= end => HistoryYield::Over,
             unchanged => unchanged,
         };
         // A leader compares a follower's memory report with its own keys. Those of the follower may be long gone.
         if !raft.leader().is_some_and(|leader| formation.is_connected(leader)) {
-            raft.limit_capacity_for_all(self.of_own_memory.max(self.of_shared_limit).capacity());
+            states.share_limit(raft, self.of_own_memory.max(self.of_shared_limit).capacity());
         }
         self.is_full() != was_full
     }
@@ -232,13 +234,20 @@ impl OwnCapacity {
 
     /// Whether there is capacity for this command. Costs two comparisons while writes are unrestricted.
     #[inline]
-    pub fn has_capacity_for(&self, proposal: &Proposal, raft: &Raft, store: &Store, memory: &Memory) -> bool {
-        let capacity = self.for_writes(raft.capacity());
+    pub fn has_capacity_for(
+        &self,
+        proposal: &Proposal,
+        raft: &Raft,
+        states: &MemberStates,
+        store: &Store,
+        memory: &Memory,
+    ) -> bool {
+        let capacity = self.for_writes(states.capacity(raft));
         if capacity == Capacity::Enough || !raft.is_leader() {
             return true;
         }
         Command::decode(&proposal.body).is_ok_and(|command| {
-            fits(capacity, self.fullness(raft, memory), &command, store)
+            fits(capacity, self.fullness(states, memory), &command, store)
                 && self.result_fits(proposal.session, &command, store, memory)
         })
     }
@@ -260,8 +269,8 @@ impl OwnCapacity {
     /// Whether a write without capacity waits instead of being refused (C-41d, C-41e). A new leader may yield to voters
     /// that have yet to report. The history yields to a short disk, but that takes a commit and a new measurement. Both
     /// may fail to help, so the wait is short.
-    pub fn awaits_yield(&mut self, now: Time, raft: &Raft, store: &Store) -> bool {
-        if raft.awaits_first_replies(now) {
+    pub fn awaits_yield(&mut self, now: Time, raft: &Raft, states: &MemberStates, store: &Store) -> bool {
+        if states.awaits_first_replies(now, raft) {
             return true;
         }
 
@@ -276,9 +285,9 @@ impl OwnCapacity {
 
     /// How full the store is, on a leader that restricts writes. A short disk counts as not full, because it leaves no
     /// margin.
-    fn fullness(&self, raft: &Raft, memory: &Memory) -> Fullness {
+    fn fullness(&self, states: &MemberStates, memory: &Memory) -> Fullness {
         // Another member's size limit counts only if a majority restricts writes. The keys may be far above it.
-        let of_state = if raft.is_restricted_by_majority() {
+        let of_state = if states.is_restricted_by_majority() {
             Fullness::Full.at(memory.readings().store.keys, memory.binding().state)
         } else {
             self.of_state

@@ -4,7 +4,8 @@ use std::sync::atomic::{AtomicU64, Ordering, fence};
 
 use kv::Store;
 use protocol::Index;
-use raft::{Digest, Raft};
+use raft::Raft;
+use raft::safety::digests::{self, Digest};
 
 /// The digests that any thread may read.
 #[derive(Debug, Default)]
@@ -47,8 +48,8 @@ impl PublishedDigests {
     }
 
     pub(in crate::replica) fn set_comparisons(&self, raft: &Raft) {
-        self.equal.store(raft.equal_index().0, Ordering::Relaxed);
-        self.undecided.store(raft.undecided_comparisons(), Ordering::Relaxed);
+        self.equal.store(digests::equal_index(raft).0, Ordering::Relaxed);
+        self.undecided.store(digests::undecided_comparisons(raft), Ordering::Relaxed);
     }
 }
 

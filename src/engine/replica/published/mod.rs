@@ -44,7 +44,7 @@ pub(super) use atomic::Atomic;
 pub(super) use condition::{Condition, slow_disk_note};
 pub use digests::PublishedDigests;
 pub use memory::{MemoryCounts, PublishedMemory};
-pub(super) use preferred::{Awaited, PreferredVoter};
+pub(super) use preferred::{Awaited, Obstacle, PreferredVoter, Slowness};
 pub use read_lease::ReadLease;
 pub use users::KnownUsers;
 pub use waiting::Waiting;
@@ -113,7 +113,7 @@ pub(crate) struct Names {
     pub(crate) why_not_formed: Option<String>,
     pub(crate) awaits_deployer: bool,
     pub(crate) condition: Condition,
-    pub(crate) withheld_vote: Option<raft::WithheldVote>,
+    pub(crate) withheld_vote: Option<raft::safety::short_copy::WithheldVote>,
     pub(crate) preferred: Vec<PreferredVoter>,
     pub(crate) pair: super::PairCondition,
 }
@@ -178,7 +178,7 @@ numbers! {
     last_index: Index,
     last_term: Term,
     commit: Index,
-    /// See [`raft::Raft::durable_commit`].
+    /// See [`raft::safety::rollbacks::durable_commit`].
     durable_commit: Index,
     /// The index of the last applied entry.
     applied: Index,

@@ -1,7 +1,7 @@
 //! The finding of a node that withholds its vote (C-280).
 
 use protocol::Index;
-use raft::WithheldVote;
+use raft::safety::short_copy::WithheldVote;
 use storage::wal::KEPT_MARK;
 
 /// Says whom a short copy waits for, and how to go on without them. Its log ends at `last`.

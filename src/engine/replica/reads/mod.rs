@@ -12,8 +12,9 @@ use protocol::{Index, NodeId};
 use raft::Raft;
 
 use self::permits::{Permits, Refused};
-use super::formation::Formation;
+use super::Settings;
 use super::memory::Memory;
+use super::states::awaits_vote;
 use super::{Completion, Effects, is_listed_as_learner};
 
 pub use self::lease::{LeasePolicy, ReadsBy};
@@ -65,10 +66,10 @@ impl Reads {
         &mut self,
         raft: &Raft,
         store: &Store,
-        formation: &Formation,
+        settings: &Settings,
     ) -> std::vec::Drain<'_, (Reader, Index)> {
         let applied = store.applied();
-        if self.permits.has_granted() && !is_voter_only_by_list(raft, formation) {
+        if self.permits.has_granted() && !is_voter_only_by_list(raft, settings) {
             self.permits.take_ready(applied, &mut self.granted);
         }
         self.granted.drain(..)
@@ -97,6 +98,6 @@ impl Reads {
 
 /// Whether the member list shows this node as a voter before it is one. It then gets no read permit, because
 /// scripts take a linearizable read as proof that they may stop another member (C-177).
-fn is_voter_only_by_list(raft: &Raft, formation: &Formation) -> bool {
-    raft.awaits_vote() && !is_listed_as_learner(raft.committed_configuration(), formation.id())
+fn is_voter_only_by_list(raft: &Raft, settings: &Settings) -> bool {
+    awaits_vote(raft, settings) && !is_listed_as_learner(raft.committed_configuration(), settings.id)
 }

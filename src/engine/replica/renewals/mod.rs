@@ -18,7 +18,7 @@ use protocol::message::Capacity;
 use protocol::reply::Reason;
 use protocol::users::Rights;
 use protocol::{EntryId, EntryKind, Index, LogTime, Sequence, SessionId, Term, UserId};
-use raft::{Proposal, Raft};
+use raft::Proposal;
 
 use super::appender::Appender;
 use super::queue::QueuedWrite;
@@ -122,7 +122,7 @@ impl LeaseRenewals {
         let Ok(Command::KeepLeases(leases)) = Command::decode(&proposal.body) else { return };
         // This precedes the permission check, because a follower's io threads may have resolved the user with an
         // outdated table.
-        if let Some(result) = refusal(appender.raft) {
+        if let Some(result) = refusal(appender) {
             return effects.answer_write(reply_to, result);
         }
         if !may_renew_leases(proposal.user, leases, appender.store) {
@@ -168,7 +168,7 @@ impl LeaseRenewals {
         if self.gathered.is_empty() || waits {
             return false;
         }
-        if let Some(result) = refusal(appender.raft) {
+        if let Some(result) = refusal(appender) {
             self.refuse_all(result, effects);
             return false;
         }
@@ -289,11 +289,11 @@ fn merge_answered(requests: &mut Vec<RenewalRequest>) {
 }
 
 /// The refusal to send if this node cannot renew leases now.
-fn refusal(raft: &Raft) -> Option<WriteResult> {
+fn refusal(Appender { raft, states, .. }: &Appender<'_>) -> Option<WriteResult> {
     let (reason, leader) = match raft.leader() {
         None => (Reason::NoLeader, None),
         leader if !raft.is_leader() => (Reason::NotLeader, leader),
-        _ if raft.capacity() == Capacity::None => (Reason::NoSpace, None),
+        _ if states.capacity(raft) == Capacity::None => (Reason::NoSpace, None),
         _ => return None,
     };
     Some(WriteResult::NotExecuted { reason, leader })

@@ -20,6 +20,8 @@ use protocol::configuration::Configuration;
 use protocol::reply::Reason;
 use protocol::request::ViewId;
 use protocol::{Entry, EntryKind, Index, LogTime, Position};
+use raft::Progress;
+use raft::safety::rollbacks;
 use raft::{Installed, Proposal, Raft};
 
 use self::phase::{OwnPhase, Slot};
@@ -252,7 +254,8 @@ impl Snapshots {
         // the newest snapshot is already offered that, so only a smaller one helps it.
         let has_shrunk_from = |cost: u64| bytes < cost / 8 * 7;
         let unserved_from = if self.load_cost.is_some_and(has_shrunk_from) { Index(0) } else { newest };
-        let is_awaited = has_shrunk_from(self.peak_cost) && raft.has_paused_follower(unserved_from);
+        let would_be_served = |peer: &Progress| peer.matched >= unserved_from && raft.is_paused(peer);
+        let is_awaited = has_shrunk_from(self.peak_cost) && raft.peers().iter().any(would_be_served);
         let enough = self.damaged || self.is_forced || is_due || is_outdated || is_awaited;
         if !enough && self.asked.is_empty() {
             let lacks_fallback = self.space.outdated == Some(newest) && self.space.retention.verified == newest;
@@ -439,7 +442,7 @@ impl Snapshots {
         let memory_max = memory.plan().for_another_state;
         let protocol::message::SnapshotOffer { last, chain, bytes } = offer;
         // Entries that have arrived since the offer may have made the snapshot useless.
-        let is_ahead = last.index > raft.settled_index();
+        let is_ahead = last.index > rollbacks::settled_index(raft);
         // The snapshot in progress goes first, because it may free the space that the fetch needs.
         let may_begin = is_ahead && !self.is_writing();
         let address = formation.peer_address(from, self.failed_fetches);
@@ -447,7 +450,7 @@ impl Snapshots {
             return raft.fetch_failed(now);
         };
         self.is_fetching = true;
-        let settled = raft.settled_configuration().clone();
+        let settled = rollbacks::settled_configuration(raft).clone();
         effects.fetch_snapshot = Some(FetchSnapshot { from, address, last, chain, bytes, memory_max, settled });
     }
 

@@ -149,12 +149,18 @@ fn every_configuration_can_follow_all_earlier_ones_c38() {
             _ => MemberChange::Promote { node, incarnation },
         };
         let Ok(Some(next)) = crate::replica::membership::changed(current, &change) else { continue };
-        assert!(history.iter().all(|earlier| raft::can_follow(earlier, &next)), "{change:?} gives {next:?}");
+        assert!(
+            history.iter().all(|earlier| raft::safety::rollbacks::can_follow(earlier, &next)),
+            "{change:?} gives {next:?}"
+        );
         let is_promotion = next.voters.len() > current.voters.len();
-        assert!(!is_promotion || !raft::can_follow(&next, current), "C-38: {change:?} must not be undone");
+        assert!(
+            !is_promotion || !raft::safety::rollbacks::can_follow(&next, current),
+            "C-38: {change:?} must not be undone"
+        );
         history.push(next);
     }
-    assert!(history.last().is_some_and(raft::may_lack_removals));
+    assert!(history.last().is_some_and(raft::safety::rollbacks::may_lack_removals));
 }
 
 #[test]

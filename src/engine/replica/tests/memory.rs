@@ -305,7 +305,7 @@ fn a_follower_leaves_it_to_the_leader_to_keep_within_its_memory_c98() {
     rig.run_for(100);
     let follower = &rig.replicas[1];
     assert!(follower.local.capacity.is_full() && follower.local.published.own_capacity() != Capacity::Enough);
-    assert_eq!(follower.raft().map(|raft| raft.capacity()), Some(Capacity::Enough), "C-98");
+    assert_eq!(follower.raft().map(|raft| follower.local.states.capacity(raft)), Some(Capacity::Enough), "C-98");
 }
 
 /// Otherwise the leader would refuse a write that follows a large removal, until the followers have applied the
@@ -318,7 +318,7 @@ fn a_follower_leaves_a_size_limit_that_all_share_to_the_leader_c41e() {
     rig.fill(10_000);
     rig.run_for(10_000);
     assert_eq!((rig.replicas[0].local.published.term(), rig.put(u32::MAX, 10_000)), (term, NO_SPACE));
-    let reported = |rig: &Rig| rig.replicas[1].raft().map(|raft| raft.capacity());
+    let reported = |rig: &Rig| rig.replicas[1].raft().map(|raft| rig.replicas[1].local.states.capacity(raft));
     assert_eq!(reported(&rig), Some(Capacity::Enough), "C-41e");
     assert_eq!(
         rig.replicas[1].local.published.own_capacity(),

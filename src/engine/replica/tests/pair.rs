@@ -71,7 +71,9 @@ impl PairRig {
     }
 
     fn is_tolerant(&self) -> bool {
-        [0, 1].into_iter().all(|node| self.raft(node).claimable_ticket().is_some() && self.pairing(node).is_armed)
+        [0, 1]
+            .into_iter()
+            .all(|node| raft::safety::pair::claimable_ticket(self.raft(node)).is_some() && self.pairing(node).is_armed)
     }
 
     fn leads_alone(&self, node: usize) -> bool {
@@ -330,7 +332,7 @@ fn a_follower_that_restarts_in_an_idle_cluster_is_current_at_once_c383() {
     let mut pair = PairRig::armed();
     let last = pair.raft(0).last();
     pair.restart(1, pair.image(1));
-    assert!(!pair.raft(1).is_current());
+    assert!(!raft::safety::pair::is_current(pair.raft(1)));
     pair.reconnect();
     assert!(pair.run_until("both could claim", PairRig::is_tolerant) < ELECTION_TIMEOUT.half());
     assert_eq!(pair.raft(0).last(), last);
@@ -459,9 +461,9 @@ fn a_holder_that_gets_the_others_vote_does_not_campaign_again_c381() {
     pair.rig.cut.extend([0, 1]);
     pair.run(Span::secs(1));
     pair.rig.cut.clear();
-    let (term, ticket) = (pair.raft(0).term(), pair.raft(0).claimable_ticket().expect("armed"));
+    let (term, ticket) = (pair.raft(0).term(), raft::safety::pair::claimable_ticket(pair.raft(0)).expect("armed"));
     pair.rig.turns_max = Some(200);
-    pair.rig.appender(0).raft.hold_ticket(ticket);
+    raft::safety::pair::hold_ticket(pair.rig.appender(0).raft, ticket);
     pair.rig.settle();
     assert!(pair.raft(0).term().0 <= term.0 + 2, "{term:?} -> {:?}", pair.raft(0).term());
 }
@@ -594,7 +596,7 @@ fn a_member_whose_disk_hangs_is_demoted_although_it_answers() {
     pair.rig.disk_held.insert(1);
     pair.rig.write(0, 1, TIMEOUT);
     let wait = pair.run_until("the leader goes on alone", |pair| pair.leads_alone(0));
-    assert!(wait >= Span::millis(raft::limits::SYNC_HUNG_MS), "{wait:?}");
+    assert!(wait >= Span::millis(crate::limits::SYNC_HUNG_MS), "{wait:?}");
 }
 
 #[test]

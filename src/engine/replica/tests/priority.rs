@@ -1,4 +1,4 @@
-//! The hand-over to a voter of higher priority (C-313). The simulator has the faults.
+//! The hand-over to a voter of higher priority. The simulator has the faults.
 
 use super::*;
 
@@ -13,7 +13,7 @@ pub(super) fn timeouts_until_it_leads(rig: &mut Rig, node: usize) -> Option<u64>
 }
 
 #[test]
-fn the_highest_priority_leads_after_a_wait_that_doubles_when_it_soon_loses_the_role_c313() {
+fn the_highest_priority_leads_after_a_wait_that_doubles_when_it_soon_loses_the_role() {
     let mut rig = Rig::led(3);
     rig.replicas[1].set_leader_priority(60);
     rig.replicas[2].set_leader_priority(70);
@@ -29,7 +29,7 @@ fn the_highest_priority_leads_after_a_wait_that_doubles_when_it_soon_loses_the_r
 }
 
 #[test]
-fn a_low_priority_leaves_for_the_default_and_equal_ones_stay_c313() {
+fn a_low_priority_leaves_for_the_default_and_equal_ones_stay() {
     let mut rig = Rig::led(3);
     rig.replicas.iter_mut().for_each(|replica| replica.set_leader_priority(10));
     let term = rig.replicas[0].raft().map(Raft::term);
@@ -40,7 +40,7 @@ fn a_low_priority_leaves_for_the_default_and_equal_ones_stay_c313() {
 }
 
 #[test]
-fn a_preferred_node_whose_idle_disk_hangs_is_not_told_to_lead_c313() {
+fn a_preferred_node_whose_idle_disk_hangs_is_not_told_to_lead() {
     let mut rig = Rig::led(3);
     rig.replicas[1].set_leader_priority(60);
     rig.disk_held.insert(1);

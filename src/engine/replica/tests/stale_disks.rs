@@ -207,7 +207,7 @@ fn a_follower_is_rolled_back_only_if_it_rejects_a_later_probe_c78() {
     let mut rig = cluster();
     rig.write(0, 1, TIMEOUT);
     rig.pass(Span::ZERO);
-    let acknowledged = rig.replicas[0].raft().expect("formed").acknowledged_by(NodeId(2));
+    let acknowledged = rig.replicas[0].raft().expect("formed").peer(NodeId(2)).expect("a member").matched;
     let mut low = rig.replicas[2].hello();
     low.life.durable = acknowledged.previous();
     assert_eq!(rig.replicas[0].admit(&low), Ok(()), "a low HELLO may have crossed the acknowledgement");

@@ -1,9 +1,9 @@
 //! The consequences of a stalled disk, and of all else that keeps a member from carrying writes (C-175).
 
+use crate::limits::SYNC_HUNG_MS;
 use base::limits::thresholds::DISK_WAIT_MS;
 use health::Kind;
 use protocol::message::{Capacity, Envelope, Message};
-use raft::limits::SYNC_HUNG_MS;
 
 use super::*;
 use crate::limits::SYNC_OVERDUE_MS;
@@ -201,7 +201,7 @@ fn the_free_space_of_a_hung_disk_admits_no_write_c41e() {
     let mut rig = Rig::led(3);
     let capacity_after = |rig: &mut Rig, ms| {
         rig.pass_ms(ms);
-        rig.replicas[0].raft().expect("a member").capacity()
+        rig.capacity_of(0)
     };
     rig.replicas[2].step(rig.now, Input::Capacity(Capacity::NoGrowth));
     rig.disk_held.insert(1);
@@ -266,7 +266,7 @@ fn nothing_relies_on_a_voter_that_cannot_carry_writes_c175() {
         assert_eq!(rig.rehearse_removal(2), Err(NotChanged::NoQuorum), "{fault:?}");
         assert_eq!(rig.rehearse_removal(1), Ok(()), "{fault:?}");
         assert!(!would_leave_quorum(rig.now, &rig.appender(0)), "{fault:?}");
-        let successors: Vec<_> = rig.replicas[0].raft().expect("a member").successors(rig.now).collect();
+        let successors = rig.successors_of(0);
         assert_eq!(successors, [NodeId(2)], "{fault:?}");
     }
 }
@@ -346,7 +346,7 @@ fn a_follower_that_waits_for_memory_is_reported_and_never_made_the_leader_c175()
 
     rig.replicas[1].set_undelivered(0);
     rig.pass_ms(100);
-    let successors: Vec<_> = rig.replicas[0].raft().expect("a member").successors(rig.now).collect();
+    let successors = rig.successors_of(0);
     assert_eq!((successors, rig.stalled_and_ready()[1]), (vec![NodeId(1)], WELL));
 }
 

@@ -1,4 +1,4 @@
-//! The choice of the next leader, and the faults that move the role (C-313). The simulator shows that none flaps.
+//! The choice of the next leader, and the faults that move the role. The simulator shows that none flaps.
 
 use protocol::disk::DiskReport;
 use protocol::message::Capacity;
@@ -28,7 +28,7 @@ impl Rig {
         (1..self.replicas.len()).find(|node| self.leads(*node))
     }
 
-    fn disconnect(&mut self, link: [usize; 2]) {
+    pub(super) fn disconnect(&mut self, link: [usize; 2]) {
         self.cut_links.push(link);
         self.replicas[link[0]].step(self.now, Input::Disconnected(NodeId(link[1] as u32)));
         self.replicas[link[1]].step(self.now, Input::Disconnected(NodeId(link[0] as u32)));
@@ -52,7 +52,7 @@ impl Rig {
 }
 
 #[test]
-fn a_stop_and_a_request_choose_by_priority_at_once_c313() {
+fn a_stop_and_a_request_choose_by_priority_at_once() {
     assert_eq!(Rig::with_priorities(&[90, 0, 90]).successor_at_stop(), Some(2));
 
     let mut rig = Rig::with_priorities(&[90, 0, 10]);
@@ -62,7 +62,7 @@ fn a_stop_and_a_request_choose_by_priority_at_once_c313() {
 }
 
 #[test]
-fn a_leader_with_a_hung_disk_chooses_by_priority_c313() {
+fn a_leader_with_a_hung_disk_chooses_by_priority() {
     let mut rig = Rig::with_priorities(&[90, 0, 10]);
     rig.disk_held.insert(0);
     rig.write(0, 1, TIMEOUT);
@@ -71,7 +71,7 @@ fn a_leader_with_a_hung_disk_chooses_by_priority_c313() {
 }
 
 #[test]
-fn service_comes_before_priority_at_a_stop_c313() {
+fn service_comes_before_priority_at_a_stop() {
     let faults: [fn(&mut Rig); 4] = [
         |rig| rig.replicas[1].set_frozen(true),
         |rig| rig.replicas[1].set_reachable(false),
@@ -87,7 +87,7 @@ fn service_comes_before_priority_at_a_stop_c313() {
 }
 
 #[test]
-fn a_slow_successor_is_better_than_an_election_c313() {
+fn a_slow_successor_is_better_than_an_election() {
     let mut rig = Rig::led(3);
     rig.sync_times.extend([(1, SLOW_SYNC), (2, SLOW_SYNC)]);
     rig.write(0, 1, TIMEOUT);
@@ -95,7 +95,7 @@ fn a_slow_successor_is_better_than_an_election_c313() {
 }
 
 #[test]
-fn a_preferred_node_waits_while_its_disk_is_slow_even_in_an_idle_cluster_c313() {
+fn a_preferred_node_waits_while_its_disk_is_slow_even_in_an_idle_cluster() {
     let mut rig = Rig::with_priorities(&[50, 90, 50]);
     rig.sync_times.insert(1, SLOW_SYNC);
     assert!(rig.stays_with(0));
@@ -112,7 +112,7 @@ fn a_preferred_node_waits_while_its_disk_is_slow_even_in_an_idle_cluster_c313() 
 }
 
 #[test]
-fn a_slow_disk_does_not_unseat_a_leader_c313() {
+fn a_slow_disk_does_not_unseat_a_leader() {
     let mut rig = Rig::led(3);
     rig.sync_times.insert(0, SLOW_SYNC);
     rig.write(0, 1, TIMEOUT);
@@ -120,7 +120,7 @@ fn a_slow_disk_does_not_unseat_a_leader_c313() {
 }
 
 #[test]
-fn a_preferred_node_that_runs_a_fifth_of_the_time_waits_c313() {
+fn a_preferred_node_that_runs_a_fifth_of_the_time_waits() {
     for period_ms in [200, 500] {
         let mut rig = Rig::with_priorities(&[50, 90, 50]);
         for _ in 0..60 {
@@ -136,7 +136,7 @@ fn a_preferred_node_that_runs_a_fifth_of_the_time_waits_c313() {
 }
 
 #[test]
-fn a_stop_passes_over_a_preferred_node_that_has_just_hung_c313() {
+fn a_stop_passes_over_a_preferred_node_that_has_just_hung() {
     let mut rig = Rig::unformed_with(3, |settings| settings.tuning.election_timeout_min = Span::secs(1));
     rig.lead();
     rig.replicas[1].set_leader_priority(90);
@@ -147,7 +147,7 @@ fn a_stop_passes_over_a_preferred_node_that_has_just_hung_c313() {
 }
 
 #[test]
-fn a_node_that_clients_cannot_reach_neither_gets_nor_keeps_the_role_c313() {
+fn a_node_that_clients_cannot_reach_neither_gets_nor_keeps_the_role() {
     let mut rig = Rig::with_priorities(&[50, 90, 50]);
     rig.replicas[1].set_reachable(false);
     assert!(rig.stays_with(0));
@@ -161,7 +161,7 @@ fn a_node_that_clients_cannot_reach_neither_gets_nor_keeps_the_role_c313() {
 }
 
 #[test]
-fn a_cut_link_moves_the_role_to_the_node_that_reaches_both_ends_c313() {
+fn a_cut_link_moves_the_role_to_the_node_that_reaches_both_ends() {
     let mut rig = Rig::with_priorities(&[90, 50, 0]);
     rig.disconnect([0, 1]);
     assert!(timeouts_until_it_leads(&mut rig, 2).is_some_and(|timeouts| (10..=12).contains(&timeouts)));
@@ -171,7 +171,7 @@ fn a_cut_link_moves_the_role_to_the_node_that_reaches_both_ends_c313() {
 }
 
 #[test]
-fn a_cut_link_moves_the_role_at_once_only_if_it_holds_up_all_writes_c313() {
+fn a_cut_link_moves_the_role_at_once_only_if_it_holds_up_all_writes() {
     let slow: fn(&mut Rig, usize) = |rig, node| _ = rig.sync_times.insert(node, SLOW_SYNC);
     let full: fn(&mut Rig, usize) = |rig, node| rig.replicas[node].step(rig.now, Input::Capacity(Capacity::NoGrowth));
     let dead: fn(&mut Rig, usize) = |rig, node| _ = rig.cut.insert(node);
@@ -198,7 +198,7 @@ fn a_cut_link_moves_the_role_at_once_only_if_it_holds_up_all_writes_c313() {
 }
 
 #[test]
-fn a_slow_leader_stays_if_a_link_soon_returns_or_a_follower_hangs_after_it_has_called_c313() {
+fn a_slow_leader_stays_if_a_link_soon_returns_or_a_follower_hangs_after_it_has_called() {
     let timeout = Settings::for_tests().tuning.election_timeout_min;
     let faults: [fn(&mut Rig, Span); 2] = [
         |rig, timeout| {
@@ -240,12 +240,13 @@ fn a_follower_that_refutes_the_leader_moves_nothing_c284() {
     let mut rig = Rig::with_priorities(&[50, 50, 50]);
     let Phase::Member(member) = &mut rig.replicas[2].phase else { unreachable!("it has a leader") };
     let raft = member.raft_mut();
-    raft.refute(rig.now, NodeId(0), raft.term());
+    let term = raft.term();
+    raft::safety::rollbacks::refute(raft, rig.now, NodeId(0), term);
     assert!(rig.stays_with(0));
 }
 
 #[test]
-fn a_hung_or_dead_follower_moves_nothing_c313() {
+fn a_hung_or_dead_follower_moves_nothing() {
     let mut rig = Rig::led(3);
     rig.cut.insert(1);
     assert!(rig.stays_with(0), "its connections are open");
@@ -254,7 +255,7 @@ fn a_hung_or_dead_follower_moves_nothing_c313() {
 }
 
 #[test]
-fn a_node_that_would_cut_off_another_voter_does_not_get_the_role_c313() {
+fn a_node_that_would_cut_off_another_voter_does_not_get_the_role() {
     let mut rig = Rig::led(5);
     [[0, 1], [2, 3], [4, 3], [4, 2]].into_iter().for_each(|link| rig.disconnect(link));
     assert!(rig.stays_with(0));
@@ -323,7 +324,7 @@ fn the_others_name_a_node_that_clients_cannot_reach_c330() {
 }
 
 #[test]
-fn a_missing_report_is_not_better_than_a_fault_c313() {
+fn a_missing_report_is_not_better_than_a_fault() {
     let mut rig = Rig::with_priorities(&[50, 50, 50]);
     [1, 2].into_iter().for_each(|node| rig.forget_report(node));
     rig.replicas[0].set_reachable(false);
@@ -331,7 +332,7 @@ fn a_missing_report_is_not_better_than_a_fault_c313() {
 }
 
 #[test]
-fn the_wait_doubles_for_a_fault_that_follows_the_leader_and_is_reset_by_a_quiet_time_c313() {
+fn the_wait_doubles_for_a_fault_that_follows_the_leader_and_is_reset_by_a_quiet_time() {
     let mut rig = Rig::with_priorities(&[50, 50, 50]);
     let wait_of = |rig: &mut Rig, leader: usize| {
         rig.replicas[leader].set_reachable(false);
@@ -346,7 +347,7 @@ fn the_wait_doubles_for_a_fault_that_follows_the_leader_and_is_reset_by_a_quiet_
 }
 
 #[test]
-fn an_orderly_restart_doubles_no_wait_c313() {
+fn an_orderly_restart_doubles_no_wait() {
     let mut rig = Rig::with_priorities(&[90, 50, 50]);
     for _ in 0..3 {
         assert_eq!(rig.successor_at_stop(), Some(1));

@@ -3,6 +3,7 @@
 use base::time::{Span, Time};
 use protocol::configuration::Configuration;
 use protocol::pair::{WITNESS_LEVEL, Witness};
+use raft::safety::pair;
 
 use crate::limits;
 use crate::replica::NotChanged;
@@ -14,7 +15,7 @@ use crate::replica::membership::check_membership;
 pub struct Arming {
     pub new_witness: Option<NewWitness>,
     /// The pair stays disarmed until this time, so that a refused change of the voters can be repeated.
-    pub arms_at: Time,
+    arms_at: Time,
 }
 
 /// A witness that is to replace the present one, or only its id.
@@ -62,14 +63,31 @@ pub fn with_witness(witness: Option<Witness>, appender: &Appender<'_>) -> Result
 }
 
 impl Arming {
+    /// Gives the new witness another id, for an attempt to create its marker. Returns that witness.
+    pub fn give_new_id(&mut self, id: u64) -> Witness {
+        let Some(NewWitness { witness: Some(witness), .. }) = &mut self.new_witness else {
+            unreachable!("only a new witness is marked")
+        };
+        witness.id = id;
+        witness.clone()
+    }
+
+    /// Notes that the marker of the new witness exists.
+    pub fn note_marker(&mut self) {
+        if let Some(new) = &mut self.new_witness {
+            new.is_marked = true;
+        }
+    }
+
     /// Leader: appends the change that is due, if any. Returns whether it has.
     pub fn change_if_due(&mut self, now: Time, do_both_work: bool, timeout: Span, appender: &mut Appender<'_>) -> bool {
-        let does_change_wait = appender.raft.take_refused_change();
+        let does_change_wait = pair::take_refused_change(appender.raft);
         if !appender.raft.is_configuration_committed() {
             return false;
         }
         let current = appender.raft.configuration();
-        let marked = self.new_witness.as_ref().filter(|new| new.is_marked).map(|new| new.witness.clone());
+        let marked = self.new_witness.as_ref().filter(|new| new.is_marked);
+        // The voters and the witness change only between two epochs, and a pair that disarms tolerates no failure.
         let must_disarm = does_change_wait || marked.is_some();
         if current.pairing.is_armed && must_disarm {
             if !do_both_work {
@@ -83,24 +101,31 @@ impl Arming {
             return appender.raft.change(now, next).is_ok();
         }
         let may_arm = current.voters.len() == 2 && now >= self.arms_at;
-        let is_new = marked.is_some();
-        let next = match marked {
-            Some(witness) => with_witness(witness, appender),
-            None if may_arm && !current.pairing.is_armed && current.pairing.can_arm() => {
-                Ok(Configuration::clone(current))
-            }
-            None => return false,
-        };
+        if let Some(new) = marked {
+            return self.change_witness(now, new.witness.clone(), may_arm, appender);
+        }
+        if !may_arm || current.pairing.is_armed || !current.pairing.can_arm() {
+            return false;
+        }
+        let mut next = Configuration::clone(current);
+        next.pairing.arm();
+        appender.raft.change(now, next).is_ok()
+    }
+
+    /// Leader: appends a configuration with this witness, which also begins an epoch if `arms`. Returns whether it has.
+    fn change_witness(&mut self, now: Time, witness: Option<Witness>, arms: bool, appender: &mut Appender<'_>) -> bool {
         // The level may have been held since the witness was asked for.
-        let Ok(mut next) = next else {
+        let Ok(mut next) = with_witness(witness, appender) else {
             self.new_witness = None;
             return false;
         };
-        if may_arm {
+        if arms {
             next.pairing.arm();
         }
         let has_changed = appender.raft.change(now, next).is_ok();
-        self.new_witness.take_if(|_| has_changed && is_new);
+        if has_changed {
+            self.new_witness = None;
+        }
         has_changed
     }
 }

@@ -12,7 +12,7 @@ use crate::limits;
 #[derive(Debug)]
 pub struct Partner {
     pub node: NodeId,
-    pub disk: Incarnation,
+    disk: Incarnation,
     /// When its last byte arrived, or when it became this node's partner.
     heard: Time,
     disconnected_since: Option<Time>,
@@ -25,10 +25,15 @@ impl Partner {
         Partner { node, disk, heard: now, disconnected_since: None, report: None }
     }
 
+    pub fn is(&self, node: NodeId, disk: Incarnation) -> bool {
+        self.node == node && self.disk == disk
+    }
+
     pub fn set_connected(&mut self, now: Time, is_connected: bool) {
         if !is_connected {
             self.disconnected_since.get_or_insert(now);
-        } else if self.disconnected_since.take().is_some() {
+        } else if self.disconnected_since.is_some() {
+            self.disconnected_since = None;
             self.report = None;
         }
     }
@@ -53,7 +58,9 @@ impl Partner {
 
     /// The time from which this node claims, unless it hears from the partner.
     pub fn fails_at(&self, own: &PairReport, election_timeout: Span) -> Time {
-        if self.report.is_some_and(|report| report.is_leaving || report.is_hung) {
+        if let Some(report) = self.report
+            && (report.is_leaving || report.is_hung)
+        {
             return self.heard;
         }
         // If only the link has failed, both members claim. The one that would serve worse waits twice as long.
@@ -67,9 +74,9 @@ impl Partner {
 
     /// Whether the partner would store an entry now. A pair that has begun to disarm tolerates no failure.
     pub fn works(&self, now: Time, election_timeout: Span) -> bool {
-        let is_sound = |report: PairReport| !report.is_stalled && !report.is_hung && !report.is_leaving;
+        let Some(report) = self.report else { return false };
         let is_near = self.disconnected_since.is_none() && now.since(self.heard) < election_timeout.half();
-        is_near && self.report.is_some_and(is_sound)
+        is_near && !report.is_stalled && !report.is_hung && !report.is_leaving
     }
 }
 

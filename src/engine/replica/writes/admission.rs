@@ -58,7 +58,7 @@ impl Checks<'_> {
         divert_if(self.memory.must_delay(write, self.appender.raft), Diversion::Delay)?;
         divert_if(Command::is_dated(&proposal.body), Diversion::ConvertTimes)?;
         self.check_permissions(proposal)?;
-        divert_if(self.appender.raft.awaits_successor(), Diversion::Block)?;
+        divert_if(self.appender.states.awaits_successor(self.appender.raft), Diversion::Block)?;
         self.check_capacity(now, proposal)?;
         self.check_login(write, password_change)?;
         let level = level_of(&proposal.body);
@@ -83,7 +83,7 @@ impl Checks<'_> {
 
     #[inline]
     fn check_freeze(&self, proposal: &Proposal) -> Result<(), Diversion> {
-        if !self.appender.raft.is_frozen() || !self.appender.raft.is_leader() {
+        if !self.appender.rules.is_read_only() || !self.appender.raft.is_leader() {
             return Ok(());
         }
         divert_if(self.appender.is_new_leader(), Diversion::Block)?;
@@ -100,10 +100,11 @@ impl Checks<'_> {
 
     #[inline]
     fn check_capacity(&mut self, now: Time, proposal: &Proposal) -> Result<(), Diversion> {
-        if self.capacity.has_capacity_for(proposal, self.appender.raft, self.appender.store, self.memory) {
+        let Appender { raft, states, store, .. } = &self.appender;
+        if self.capacity.has_capacity_for(proposal, raft, states, store, self.memory) {
             return Ok(());
         }
-        divert_if(self.capacity.awaits_yield(now, self.appender.raft, self.appender.store), Diversion::Block)?;
+        divert_if(self.capacity.awaits_yield(now, raft, states, store), Diversion::Block)?;
         self.capacity.count_refused_write();
         Err(refusal(Reason::NoSpace))
     }
@@ -129,7 +130,7 @@ impl Checks<'_> {
     /// Refuses a large transaction whose level is held (C-260), or that a member cannot carry (C-262).
     #[cold]
     fn check_large(&self, proposal: &Proposal) -> Result<(), Diversion> {
-        let Appender { raft, formation, .. } = &self.appender;
+        let Appender { raft, formation, states, .. } = &self.appender;
         if !raft.is_leader() {
             return Ok(());
         }
@@ -137,7 +138,7 @@ impl Checks<'_> {
         let may_raise = self.memory.has_all_reports(formation) && !self.appender.is_held_below(LARGE_LEVEL);
         divert_if(!has_level && !may_raise, refusal(Reason::Version))?;
         let of_memory = large_command_bytes(request_bytes_within(self.memory.smallest_member(formation).memory));
-        let of_volumes = raft.large_command_bytes_max().max(large_command_bytes(STORED_VALUE_BYTES_MAX) as u64);
+        let of_volumes = states.large_command_bytes_max().max(large_command_bytes(STORED_VALUE_BYTES_MAX) as u64);
         divert_if(proposal.body.len() as u64 > of_volumes.min(of_memory as u64), refusal(Reason::RemovalTooLarge))
     }
 

@@ -22,8 +22,8 @@ pub(super) fn choose(now: Time, appender: &Appender<'_>) -> Diversion {
     }
     // Without a majority, a single write's outcome would be unknown. If a session fails to open, the write is certainly
     // not applied.
-    if appender.raft.capacity() != Capacity::Enough
-        || !appender.raft.would_have_quorum(now, appender.raft.configuration())
+    if appender.states.capacity(appender.raft) != Capacity::Enough
+        || !appender.states.would_have_quorum(now, appender.raft, appender.raft.configuration())
     {
         return Diversion::OpenSession;
     }

@@ -374,7 +374,7 @@ fn uncommitted_bytes_are_bounded_c26() {
 
 /// Counterexample: many clients fill one append, which is larger than the longest pause of the log makes up for.
 #[test]
-fn a_leader_whose_log_is_slowed_down_appends_little_at_once_c41() {
+fn a_leader_whose_log_is_slowed_down_appends_little_at_once_c41c() {
     let mut net = Net::lone_leader(3, Image::default(), |_| {});
     net.settle();
     let pause = raftkv_raft::log_pause_max(ET);

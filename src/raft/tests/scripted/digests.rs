@@ -2,7 +2,7 @@
 
 use protocol::message::{AppendEntries, Attachment, Capacity, DigestCheck, Message};
 use protocol::{Index, NodeId};
-use raftkv_raft::Digest;
+use raftkv_raft::safety::digests::{self, Digest};
 
 use super::net::Net;
 use super::node::{ET, HB, heartbeat};
@@ -12,7 +12,7 @@ const PAST_COMPARISON_TIMEOUT_SECS: u64 = 11;
 
 /// Gives a node a digest for `index`, derived from the number `state`.
 fn keep(net: &mut Net, id: u32, index: u64, state: u64) {
-    net.call(id, |raft, _| raft.keep_digest(Index(index), Digest::new(state << 32)));
+    net.call(id, |raft, _| digests::keep(raft, Index(index), Digest::new(state << 32)));
 }
 
 fn keep_all(net: &mut Net, index: u64, states: &[u64]) {
@@ -20,7 +20,7 @@ fn keep_all(net: &mut Net, index: u64, states: &[u64]) {
 }
 
 fn equal(net: &Net) -> Vec<u64> {
-    net.ids().map(|id| net.raft(id).equal_index().0).collect()
+    net.ids().map(|id| digests::equal_index(net.raft(id)).0).collect()
 }
 
 fn stopped(net: &Net) -> Vec<u32> {
@@ -28,7 +28,7 @@ fn stopped(net: &Net) -> Vec<u32> {
 }
 
 fn warnings(net: &mut Net, id: u32) -> Vec<String> {
-    net.raft_mut(id).take_warnings().collect()
+    digests::take_warnings(net.raft_mut(id)).collect()
 }
 
 #[test]
@@ -52,7 +52,7 @@ fn a_node_that_differs_from_the_majority_stops_and_names_the_index_c43() {
         states[wrong as usize] = 9;
         keep_all(&mut net, 128, &states);
         net.run(HB.times(4));
-        assert_eq!((stopped(&net), net.raft(wrong).diverged_index()), (vec![wrong], Some(Index(128))));
+        assert_eq!((stopped(&net), digests::diverged_index(net.raft(wrong))), (vec![wrong], Some(Index(128))));
         let text = net.node(wrong).stop.as_ref().expect("it stopped");
         assert!(text.contains("at index 128 (") && text.contains("at index 64 they were equal"), "{text}");
         // The majority continues even if the stopped node was its leader.
@@ -71,7 +71,7 @@ fn without_a_majority_nobody_is_stopped_c43() {
     let mut net = Net::led(3);
     keep_all(&mut net, 64, &[7, 8, 9]);
     net.run(HB.times(4));
-    assert_eq!((stopped(&net), net.raft(0).undecided_comparisons()), (vec![], 1));
+    assert_eq!((stopped(&net), digests::undecided_comparisons(net.raft(0))), (vec![], 1));
     let said = warnings(&mut net, 0);
     assert!(said.len() == 1 && said[0].contains("differ at index 64") && said[0].contains("node 2 has"), "{said:?}");
 
@@ -136,13 +136,9 @@ fn a_follower_reports_its_free_space_as_well_as_its_digest_c43() {
     net.crash(2);
     net.run(HB);
     // No majority agrees yet: node 1 has answered, and the leader keeps asking node 2.
-    net.raft_mut(1).set_capacity(Capacity::Removals);
+    net.raft_mut(1).set_capacity(Capacity::Removals, Capacity::Enough);
     net.run(ET.times(2));
-    assert_eq!(
-        net.raft(0).capacity(),
-        Capacity::Removals,
-        "node 2 is silent, so node 1 and the leader are the majority"
-    );
+    assert_eq!(net.raft(0).peer(NodeId(1)).and_then(|peer| peer.capacity), Some(Capacity::Removals));
     let mut replies =
         net.sent.iter().filter(|envelope| envelope.from == NodeId(1)).filter_map(|envelope| {
             if let Message::AppendReply(reply) = &envelope.message { Some(*reply) } else { None }

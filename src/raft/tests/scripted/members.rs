@@ -3,6 +3,7 @@
 use protocol::configuration::{Configuration, Learner};
 use protocol::message::{Envelope, Message};
 use protocol::{Incarnation, NodeId, Term};
+use raftkv_raft::safety::rollbacks;
 use raftkv_raft::{ChangeRefused, Input};
 
 use super::net::{Net, message_input};
@@ -73,7 +74,7 @@ fn the_entry_that_adds_a_second_voter_is_settled_wherever_it_is_found_c38() {
     let growth = net.last_index(0);
     net.node_mut(1).crash(usize::MAX, None);
     net.start(1);
-    assert_eq!((net.commit(1), net.raft(1).settled_index()), (0, growth));
+    assert_eq!((net.commit(1), rollbacks::settled_index(net.raft(1))), (0, growth));
 }
 
 #[test]
@@ -93,7 +94,7 @@ fn a_learner_cannot_outrun_the_leader_of_several_voters_c38() {
     for (from, is_believed) in [(2, false), (1, true)] {
         let input = message_input(from, 0, net.term(0), reply(0, 1_000));
         net.input(0, input);
-        assert_eq!(net.raft(0).outrun_by().is_some(), is_believed, "node {from}");
+        assert_eq!(rollbacks::outrun_by(net.raft(0)).is_some(), is_believed, "node {from}");
     }
 }
 
@@ -107,7 +108,7 @@ fn an_unmarked_entry_that_adds_a_second_voter_is_not_settled_c38() {
     net.node_mut(1).crash(usize::MAX, None);
     net.node_mut(1).durable.append_members(1, &members([0, 1]));
     net.start(1);
-    assert_eq!((voters(&net, 1), net.raft(1).settled_index()), (vec![0, 1], admission));
+    assert_eq!((voters(&net, 1), rollbacks::settled_index(net.raft(1))), (vec![0, 1], admission));
 }
 
 /// Raft's 2015 membership bug: with four voters, leader A appends a removal and fails. Leader B appends another removal before it has
@@ -197,15 +198,21 @@ fn a_leader_is_followed_even_if_unknown_but_only_replies_of_members_count_c30() 
     assert_eq!(granted.cluster, CLUSTER);
 }
 
+/// Whether a learner of node 0 has been close to the end of the log for an election timeout.
+fn is_near(net: &Net, learner: u32) -> bool {
+    let since = net.raft(0).peer(NodeId(learner)).and_then(|peer| peer.near_since);
+    since.is_some_and(|since| net.clock(0).since(since) >= ET)
+}
+
 #[test]
 fn a_learner_gets_everything_and_decides_nothing_c32() {
     let mut net = Net::led_with_others(3, 4);
     for _ in 0..20 {
         net.propose(0, "before").expect("it leads");
     }
-    assert!(!net.raft(0).has_caught_up(net.clock(0), NodeId(3)));
+    assert!(!is_near(&net, 3));
     change(&mut net, 0, &[0, 1, 2], &[3]).expect("it leads");
-    net.run_until(ET.times(4), "it has caught up", |net| net.raft(0).has_caught_up(net.clock(0), NodeId(3)));
+    net.run_until(ET.times(4), "it has caught up", |net| is_near(net, 3));
     net.assert_converged();
 
     // The learner does not count towards a majority, so nodes 0 and 3 alone commit nothing.
@@ -233,7 +240,7 @@ fn a_learner_gets_everything_and_decides_nothing_c32() {
 fn a_member_that_does_not_know_of_its_vote_gives_it_c30() {
     let mut net = Net::led_with_others(3, 4);
     change(&mut net, 0, &[0, 1, 2], &[3]).expect("it leads");
-    net.run_until(ET.times(4), "it has caught up", |net| net.raft(0).has_caught_up(net.clock(0), NodeId(3)));
+    net.run_until(ET.times(4), "it has caught up", |net| is_near(net, 3));
     net.silence(3);
     change(&mut net, 0, &[0, 1, 2, 3], &[]).expect("it leads");
     net.run(HB.times(2));
@@ -276,7 +283,7 @@ fn a_cluster_grows_from_one_to_seven_and_shrinks_to_three() {
     for new in 1..7 {
         let now: Vec<u32> = (0..new).collect();
         change(&mut net, 0, &now, &[new]).expect("it leads");
-        net.run_until(ET.times(4), "it has caught up", |net| net.raft(0).has_caught_up(net.clock(0), NodeId(new)));
+        net.run_until(ET.times(4), "it has caught up", |net| is_near(net, new));
         let all: Vec<u32> = (0..=new).collect();
         change(&mut net, 0, &all, &[]).expect("it leads");
         net.propose(0, "another one").expect("it leads");

@@ -2,6 +2,7 @@
 
 use protocol::configuration::Configuration;
 use protocol::pair::{WITNESS_LEVEL, Witness};
+use raftkv_raft::safety::pair;
 
 use super::leases::{RENEWAL, SPAN, has_lease, leased, request_lease};
 use super::net::Net;
@@ -18,7 +19,7 @@ fn won_during_lease() -> Net {
     net.run(RENEWAL);
     request_lease(&mut net);
     assert!(has_lease(&net));
-    net.raft_mut(1).hold_ticket(ticket);
+    pair::hold_ticket(net.raft_mut(1), ticket);
     net
 }
 

@@ -216,7 +216,9 @@ fn a_leader_with_a_hung_disk_steps_down_t101() {
     let mut net = Net::led(3);
     net.node_mut(0).disk_held = true;
     net.propose(0, "hangs").expect("leads");
-    net.run_until(ET.times(2), "step down", |net| !net.raft(0).is_leader());
+    // The replica makes this decision.
+    net.run(ET);
+    net.call(0, |raft, now| raft.step_down(now));
     net.run_until(ET.times(3), "another leader", |net| net.leader().is_some_and(|leader| leader != 0));
     let term = net.term(net.leader().expect("leads"));
     net.run(ET.times(10));

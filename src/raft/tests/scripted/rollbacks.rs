@@ -4,8 +4,9 @@ use base::time::Span;
 use protocol::configuration::{Configuration, RemovedDisk};
 use protocol::message::{AppendEntries, Message, SnapshotOffer};
 use protocol::{Chain, EntryId, Incarnation, NodeId, Term};
+use raftkv_raft::Input;
 use raftkv_raft::limits::{DOUBT_MS, REMOVED_DISKS_KEPT};
-use raftkv_raft::{Input, can_follow};
+use raftkv_raft::safety::rollbacks::{self, can_follow};
 
 use super::members::change;
 use super::net::{Net, message_input};
@@ -48,7 +49,7 @@ fn a_change_from_three_voters_to_two_is_not_settled_before_its_commit_c38() {
     change(&mut net, 0, &[0, 1], &[]).expect("it leads");
     net.run(HB);
     assert_eq!(net.last_index(1), net.last_index(0));
-    assert!(net.raft(1).settled_index() < net.last_index(1));
+    assert!(rollbacks::settled_index(net.raft(1)) < net.last_index(1));
 }
 
 #[test]
@@ -60,12 +61,12 @@ fn a_leader_names_the_follower_that_has_lost_an_acknowledged_entry_c78() {
     let first = last_round(&mut net);
     net.deliver(1, 0, term, reply(first, 1));
     net.deliver(1, 0, term, rejection(first, 1, id(0, 0)));
-    assert_eq!(net.raft(0).rolled_back().count(), 0, "this rejection may be older than the acknowledgement");
+    assert_eq!(rolled_back(&net), [], "this rejection may be older than the acknowledgement");
 
     net.run(HB.times(2));
     let later = last_round(&mut net);
     net.deliver(1, 0, term, rejection(later, 1, id(0, 0)));
-    assert_eq!(Vec::from_iter(net.raft(0).rolled_back()), [NodeId(1)]);
+    assert_eq!(rolled_back(&net), [NodeId(1)]);
 }
 
 const OWN: [u64; 5] = [1, 1, 3, 3, 3];
@@ -81,7 +82,7 @@ fn with_commit() -> Net {
 
 fn refutes(net: &Net, term: u64, message: Message) -> bool {
     let Input::Message(envelope) = message_input(2, 0, term, message) else { unreachable!("it is a message") };
-    net.raft(0).refutes(&envelope)
+    rollbacks::refutes(net.raft(0), &envelope)
 }
 
 fn naming(previous: EntryId) -> Message {
@@ -121,9 +122,9 @@ fn a_deposed_leader_is_refuted_only_by_entries_that_it_has_committed_c284() {
 #[test]
 fn a_refusal_bars_snapshots_until_a_leader_shows_that_it_has_the_settled_entries_c284() {
     let (mut net, own) = (with_commit(), Image::of_terms(&OWN));
-    net.call(0, |raft, now| raft.refute(now, NodeId(2), Term(2)));
-    assert!(!net.raft(0).is_refusing(), "it has another leader");
-    net.call(0, |raft, now| raft.refute(now, NodeId(1), Term(3)));
+    net.call(0, |raft, now| rollbacks::refute(raft, now, NodeId(2), Term(2)));
+    assert!(!rollbacks::is_refusing(net.raft(0)), "it has another leader");
+    net.call(0, |raft, now| rollbacks::refute(raft, now, NodeId(1), Term(3)));
     for (message, is_barred) in
         [(heartbeat(1, 0), true), (own.append(3, 3, 2, 4), true), (own.append(5, 4, 3, 4), false)]
     {
@@ -138,7 +139,7 @@ fn a_leader_that_keeps_knowing_of_less_than_its_term_had_committed_is_a_second_o
     let [low, fresh] = [3, 4].map(|commit| own.append(4, 3, 1, commit));
     let doubts = |net: &mut Net, after_ms, message: &Message| {
         let Input::Message(envelope) = message_input(2, 0, 3, message.clone()) else { unreachable!("it is a message") };
-        net.call(0, |raft, now| raft.doubts(now + Span::millis(after_ms), &envelope))
+        net.call(0, |raft, now| rollbacks::doubts(raft, now + Span::millis(after_ms), &envelope))
     };
     assert!(!doubts(&mut net, 0, &low), "the commit is from this connection");
     net.input(0, Input::Connected(NodeId(2)));
@@ -159,4 +160,8 @@ fn a_committed_entry_that_has_left_memory_is_still_compared_by_its_chain_c284() 
     let Message::AppendEntries(rightful) = own.append(5, 4, 1, 4) else { unreachable!("it is an append") };
     let forked = AppendEntries { previous_chain: Chain(1), ..rightful.clone() };
     assert_eq!([rightful, forked].map(|append| refutes(&net, 4, Message::AppendEntries(append))), [false, true]);
+}
+
+fn rolled_back(net: &Net) -> Vec<NodeId> {
+    net.raft(0).peers().iter().filter(|peer| peer.is_rolled_back).map(|peer| peer.id).collect()
 }

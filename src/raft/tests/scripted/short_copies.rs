@@ -2,6 +2,7 @@
 
 use protocol::message::Message;
 use protocol::{NodeId, Term};
+use raftkv_raft::safety::short_copy;
 
 use super::net::Net;
 use super::node::{ET, Image, id};
@@ -24,7 +25,7 @@ fn run_with(images: &[Image], running: &[u32]) -> Net {
 }
 
 fn awaited(net: &Net, node: u32) -> Option<Vec<u32>> {
-    net.raft(node).withheld_vote().map(|withheld| withheld.awaited.iter().map(|voter| voter.0).collect())
+    short_copy::withheld_vote(net.raft(node)).map(|withheld| withheld.awaited.iter().map(|voter| voter.0).collect())
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use base::time::Span;
 use protocol::message::{Envelope, Message};
 use protocol::{Index, NodeId, Term};
+use raftkv_raft::safety::digests;
 use raftkv_raft::{HeldFor, Input, Installed, LogReadResponse, LogReadResult, ReadPurpose, Retention, limits};
 
 use super::net::Net;
@@ -337,7 +338,7 @@ fn a_snapshot_that_contradicts_an_applied_entry_stops_the_node_t82() {
         snapshot.end.chain.0 += chain;
         assert_eq!(net.deliver_snapshot(0, snapshot), Installed::Ignored);
         assert!(net.node(0).stop.as_ref().is_some_and(|stop| stop.contains(cause)), "{cause}");
-        assert_eq!(net.raft(0).diverged_index(), Some(Index(6)), "no start may load the file");
+        assert_eq!(digests::diverged_index(net.raft(0)), Some(Index(6)), "no start may load the file");
     }
 }
 

@@ -9,7 +9,7 @@ use super::node::{ET, HB, heartbeat};
 
 /// Asks node 0 to transfer leadership to node `to`. Returns whether the transfer started.
 pub fn transfer(net: &mut Net, to: u32) -> bool {
-    net.call(0, |raft, now| raft.transfer(now, protocol::NodeId(to)))
+    net.call(0, |raft, now| raft.transfer(now, protocol::NodeId(to), ET))
 }
 
 /// The other nodes vote for the target even though they have a healthy leader.

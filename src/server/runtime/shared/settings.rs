@@ -55,7 +55,7 @@ pub struct Config {
     pub admits_new_nodes: bool,
     /// Whether this node, as leader, refuses to raise the cluster's feature level, which enables newer features (C-36).
     pub is_level_held: bool,
-    /// A leader hands over to a voter with a higher one (C-313).
+    /// A leader hands over to a voter with a higher one.
     pub leader_priority: u8,
     /// Where this node finds its credentials for a witness.
     pub witness_access: s3::witness::Access,

@@ -3,6 +3,7 @@
 use base::time::Span;
 use protocol::message::Message;
 use protocol::{EntryKind, Sequence};
+use raft::safety::pair;
 use raft::{Append, Raft};
 
 use super::{configuration, next_ticket_of_sole_voter};
@@ -29,7 +30,9 @@ impl World {
             self.pair.demotion = Some(change.header.id);
         }
         // The oracle rejects a copy that leads, so no run gets as far as the snapshot itself.
-        if change.header.is_growth() && raft::can_follow(raft.configuration(), raft.committed_configuration()) {
+        if change.header.is_growth()
+            && raft::safety::rollbacks::can_follow(raft.configuration(), raft.committed_configuration())
+        {
             violated("C-387: no snapshot undoes a promotion", id, format!("{:?}", raft.configuration()));
         }
         if self.phase == Phase::Safety && !self.profile.single_failures {
@@ -71,7 +74,7 @@ impl World {
         self.pair.idle_restart = self.pair.idle_restart.filter(|(id, _)| !self.has_lost_disk(*id));
         if let Some((id, without_leader_at)) = self.pair.idle_restart {
             let raft = self.nodes[id as usize].raft();
-            self.pair.has_restarted_idle = raft.is_some_and(Raft::is_current);
+            self.pair.has_restarted_idle = raft.is_some_and(pair::is_current);
             if raft.and_then(Raft::leader).is_none() {
                 self.pair.idle_restart = Some((id, now));
                 return;

@@ -9,6 +9,7 @@ use base::disk::VirtualDisk;
 use base::time::{Span, Time};
 use protocol::configuration::Configuration;
 use protocol::{Incarnation, NodeId};
+use raft::safety::pair;
 
 use super::{configuration, next_ticket_of_sole_voter};
 use crate::damage::{Damage, Out};
@@ -65,7 +66,7 @@ impl World {
     /// A copy that has caught up, or a disk that a start has repaired, is like any other disk.
     pub(super) fn forget_past_harm(&mut self) {
         for node in &mut self.nodes {
-            if node.damage.out == Some(Out::Forgetful) && node.raft().is_some_and(raft::Raft::is_current) {
+            if node.damage.out == Some(Out::Forgetful) && node.raft().is_some_and(pair::is_current) {
                 base::mark!("pair: a copy has caught up");
                 node.damage.out = None;
             }

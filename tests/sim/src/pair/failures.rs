@@ -59,7 +59,7 @@ impl World {
     fn begin_failure(&mut self, failure: Failure, node: u32) {
         self.log(|| format!("single failure: {failure:?} at node {node}"));
         let detection =
-            if failure == Failure::HungDisk { Span::millis(raft::limits::SYNC_HUNG_MS) } else { Span::ZERO };
+            if failure == Failure::HungDisk { Span::millis(engine::limits::SYNC_HUNG_MS) } else { Span::ZERO };
         let limit = self.profile.election_timeout().times(RESUMES_WITHIN_TIMEOUTS) + detection;
         // The failure outlasts the poll that judges it.
         let lasts = limit + super::POLL_INTERVAL.times(2);

@@ -15,6 +15,7 @@ use engine::replica::{BucketAction, BucketAnswer, Replica};
 use protocol::configuration::Configuration;
 use protocol::pair::{Ticket, Witness};
 use protocol::{EntryId, NodeId};
+use raft::safety::pair;
 
 use self::bucket::{Bucket, Caller};
 use self::copies::{Backup, Latest};
@@ -159,7 +160,7 @@ impl World {
             self.end_slowness(id);
             self.operate(id, |replica, _| {
                 replica.set_reachable(true);
-                if replica.raft().is_some_and(raft::Raft::is_frozen) {
+                if replica.is_read_only() {
                     replica.set_frozen(false);
                 }
             });
@@ -214,7 +215,7 @@ impl World {
         let voters = [0, 1].map(|position| members.voters[position].id.0);
         let is_able = |id: &u32| {
             let node = &self.nodes[*id as usize];
-            let can_claim = node.raft().is_some_and(|raft| raft.claimable_ticket() == Some(ticket));
+            let can_claim = node.raft().is_some_and(|raft| pair::claimable_ticket(raft) == Some(ticket));
             can_claim && configuration(node) == Some(&members) && !node.running().replica.is_setting_witness()
         };
         voters.iter().all(is_able).then_some(voters)

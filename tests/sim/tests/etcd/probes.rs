@@ -2,10 +2,10 @@
 
 use base::time::Span;
 use engine::limits::POLLED_DISK_PROBE_MS;
+use engine::limits::SYNC_HUNG_MS;
 use engine::service::Caller;
 use front::Protocol;
 use protocol::{ClusterId, Incarnation, NodeId};
-use raft::limits::SYNC_HUNG_MS;
 use support::cluster::{MemoryCluster, Socket};
 
 use super::servers::{Raftkv, Server};

@@ -2,13 +2,13 @@
 
 use base::limits::thresholds::DISK_WAIT_MS;
 use base::time::Span;
+use engine::limits::SYNC_HUNG_MS;
 use engine::replica::Input;
 use front::Protocol;
 use front::redis::Mode;
 use protocol::command::Command;
 use protocol::message::Capacity;
 use protocol::users::{UserAction, UserChange};
-use raft::limits::SYNC_HUNG_MS;
 use support::cluster::{MemoryCluster, Socket};
 use support::resp;
 

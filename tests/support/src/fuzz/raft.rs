@@ -8,6 +8,7 @@ use protocol::message::{AppendEntries, AppendReply, Envelope, Message, RejectHin
 use protocol::{
     Chain, ClusterId, Entry, EntryId, EntryKind, Incarnation, Index, LogTime, NodeId, Position, Round, Term,
 };
+use raft::safety::pair;
 use raft::{AppendSequence, Input as RaftInput, Proposal, Raft, Ready, Recovered, Settings, Tuning};
 
 use super::Input;
@@ -82,17 +83,17 @@ impl Node {
     fn step_as_pair(&mut self, input: &mut Input<'_>) {
         match input.below(4) {
             0 => {
-                self.raft.assume_current(self.now);
+                pair::assume_current(&mut self.raft, self.now);
             }
             1 => {
-                if let Some(ticket) = self.raft.claimable_ticket() {
-                    self.raft.hold_ticket(ticket);
+                if let Some(ticket) = pair::claimable_ticket(&self.raft) {
+                    pair::hold_ticket(&mut self.raft, ticket);
                 }
             }
             2 => {
                 let learner = NodeId(u32::from(input.below(5)));
                 let last = self.id(input);
-                self.raft.note_end_of_learner(self.now, learner, Incarnation(1), last);
+                pair::note_end_of_learner(&mut self.raft, self.now, learner, Incarnation(1), last);
             }
             _ => {
                 let mut promoted = Configuration::clone(self.raft.configuration());

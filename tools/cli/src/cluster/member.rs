@@ -64,7 +64,7 @@ pub(crate) fn run(
     Ok(ExitCode::from(exit_code::DONE))
 }
 
-/// Says so if the new leader refuses writes, or will hand over again (C-313).
+/// Says so if the new leader refuses writes, or will hand over again.
 fn note_what_follows(client: &mut Client, globals: &Globals, leader: NodeId) {
     let mut reports = client.status_all();
     status::relay::fill_in(client, &mut reports);

@@ -1,6 +1,7 @@
 //! T-86: log compaction, and the entries that are kept for followers.
 
 use super::*;
+use protocol::message::Capacity;
 
 /// The leader compacts entries while it is reading them for a follower. The read reports the compaction, and the
 /// follower gets a snapshot followed by the later entries.
@@ -126,7 +127,7 @@ fn base_with(net: &mut Net, retention: Retention) -> Index {
 }
 
 #[test]
-fn the_log_is_compacted_up_to_the_newest_snapshot_once_that_is_verified_and_archived_c41() {
+fn the_log_is_compacted_up_to_the_newest_snapshot_once_that_is_verified_and_archived_c41b() {
     let mut net = three(|_| {});
     let verified = snapshot_after_a_write(&mut net);
     assert_eq!(base_with(&mut net, Retention::default()), Index(0));
@@ -139,7 +140,7 @@ fn the_log_is_compacted_up_to_the_newest_snapshot_once_that_is_verified_and_arch
 
 /// Counterexample: the log waits for the space of the entries that were held, and so never reaches the newest snapshot.
 #[test]
-fn a_snapshot_beyond_the_durable_log_delays_no_compaction_up_to_an_earlier_one_c41() {
+fn a_snapshot_beyond_the_durable_log_delays_no_compaction_up_to_an_earlier_one_c41b() {
     let mut net = three(|_| {});
     let earlier = snapshot_after_a_write(&mut net);
     base_with(&mut net, Retention { archived: Some(Index(0)), ..Retention::default() });
@@ -151,7 +152,7 @@ fn a_snapshot_beyond_the_durable_log_delays_no_compaction_up_to_an_earlier_one_c
 }
 
 #[test]
-fn entries_for_a_silent_follower_yield_to_the_disk_c41() {
+fn entries_for_a_silent_follower_yield_to_the_disk_c41b() {
     for held_for in [HeldFor::Progressing, HeldFor::Answering, HeldFor::Nobody] {
         let mut net = three(|_| {});
         net.isolate(2);
@@ -164,7 +165,7 @@ fn entries_for_a_silent_follower_yield_to_the_disk_c41() {
 }
 
 #[test]
-fn entries_stay_for_a_follower_that_restarts_to_load_a_snapshot_c41() {
+fn entries_stay_for_a_follower_that_restarts_to_load_a_snapshot_c41b() {
     let mut net = left_behind_for(ET.times(4));
     let fetched = begin_fetch(&mut net);
     net.serve(2);
@@ -177,9 +178,9 @@ fn entries_stay_for_a_follower_that_restarts_to_load_a_snapshot_c41() {
 
 /// The state may have shrunk meanwhile, so a snapshot can fit where the entries do not.
 #[test]
-fn a_follower_without_space_for_the_entries_gets_the_newest_snapshot_c41() {
+fn a_follower_without_space_for_the_entries_gets_the_newest_snapshot_c41e() {
     let mut net = three(|_| {});
-    net.raft_mut(2).set_capacity(protocol::message::Capacity::None);
+    net.raft_mut(2).set_capacity(Capacity::None, Capacity::Enough);
     net.run(HB.times(3));
     net.propose(0, "a removal").expect("leads");
     net.run(HB);

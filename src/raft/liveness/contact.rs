@@ -6,13 +6,17 @@
 use base::time::Time;
 use protocol::{NodeId, Term};
 
-use super::{Raft, Role};
+use crate::{Raft, Role};
 
 impl Raft {
     /// Records that bytes of an incomplete AppendEntries have arrived. The follower repeats its last reply at the
     /// interval of the heartbeats that cannot get through, so that the leader keeps its quorum.
     pub fn append_arriving(&mut self, now: Time, from: NodeId, term: Term) {
-        if term != self.hard_state.term || !self.accept_leader(now, from) {
+        if term != self.hard_state.term {
+            return;
+        }
+        let is_accepted = self.accept_leader(now, from);
+        if !is_accepted {
             return;
         }
         let Role::Follower(follower) = &mut self.role else { unreachable!("it has accepted a leader") };
@@ -26,7 +30,9 @@ impl Raft {
     /// write in its term.
     pub fn forward_arriving(&mut self, now: Time, from: NodeId, term: Term) {
         let Role::Leader(leader) = &mut self.role else { return };
-        if let Some(progress) = leader.progress(from).filter(|_| term == self.hard_state.term) {
+        if term == self.hard_state.term
+            && let Some(progress) = leader.progress(from)
+        {
             progress.contacted = now;
         }
     }

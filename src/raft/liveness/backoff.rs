@@ -10,7 +10,8 @@
 use base::time::{Span, Time};
 use protocol::Round;
 
-use super::Raft;
+use super::TimedRound;
+use crate::Raft;
 
 /// The back-off grows to about a thousand election timeouts.
 const DOUBLINGS_MAX: u32 = 10;
@@ -18,31 +19,32 @@ const DOUBLINGS_MAX: u32 = 10;
 const SYNCS_PER_VOTE: u64 = 4;
 
 #[derive(Clone, Debug, Default)]
-pub(super) struct Backoff {
+pub(crate) struct Backoff {
     doublings: u32,
     /// The durations of this node's last two syncs, and when the later one ended.
     syncs: [Span; 2],
     synced_at: Time,
-    /// Leader: the round whose round trip is being measured, and when it began.
-    timed_round: Option<(Round, Time)>,
+    /// Leader: the round whose round trip is being measured.
+    timed_round: Option<TimedRound>,
 }
 
 impl Backoff {
-    pub(super) fn double(&mut self) {
+    pub(crate) fn double(&mut self) {
         base::mark!("raft: backed off");
         self.doublings = DOUBLINGS_MAX.min(self.doublings + 1);
         self.timed_round = None;
     }
 
     /// Records a sync. The appends of one group complete at the same time, and count once.
-    pub(super) fn synced(&mut self, now: Time, duration: Span) {
-        if std::mem::replace(&mut self.synced_at, now) != now {
+    pub(crate) fn synced(&mut self, now: Time, duration: Span) {
+        if self.synced_at != now {
+            self.synced_at = now;
             self.syncs = [self.syncs[1], duration];
         }
     }
 
     /// How long another voter probably needs to store its vote. The shorter of two syncs ignores a single stall.
-    pub(super) fn vote_time(&self) -> Span {
+    pub(crate) fn vote_time(&self) -> Span {
         self.syncs[0].min(self.syncs[1]).times(SYNCS_PER_VOTE)
     }
 
@@ -52,20 +54,25 @@ impl Backoff {
 
     /// Leader: halves the back-off if a round trip has fitted the halved timeout. Call this when heartbeat `round`
     /// begins, with the newest round that a majority has `confirmed`.
-    pub(super) fn decay(&mut self, now: Time, timeout: Span, round: Round, confirmed: Round) {
+    pub(crate) fn decay(&mut self, now: Time, timeout: Span, round: Round, confirmed: Round) {
         if self.doublings == 0 {
             return;
         }
-        let returned = self.timed_round.take_if(|(timed, _)| *timed <= confirmed);
-        if returned.is_some_and(|(_, begun)| now.since(begun) < self.stretch(timeout).half()) {
-            self.doublings -= 1;
-        } else {
-            self.timed_round.get_or_insert((round, now));
+        if let Some(timed) = self.timed_round {
+            if timed.round > confirmed {
+                return;
+            }
+            if now.since(timed.sent_at) < self.stretch(timeout).half() {
+                self.doublings -= 1;
+                self.timed_round = None;
+                return;
+            }
         }
+        self.timed_round = Some(TimedRound { round, sent_at: now });
     }
 
     /// Forgets the measurement of an earlier term, whose round numbers mean nothing in a new one.
-    pub(super) fn begin_term(&mut self) {
+    pub(crate) fn begin_term(&mut self) {
         self.timed_round = None;
     }
 }
@@ -77,7 +84,7 @@ impl Raft {
     }
 
     /// Follower: ends the back-off once the leader has committed an entry of its term, which shows that it will last.
-    pub(super) fn end_backoff_if_settled(&mut self) {
+    pub(crate) fn end_backoff_if_settled(&mut self) {
         if self.timers.backoff.doublings > 0 && self.log.term_at(self.commit) == Some(self.hard_state.term) {
             self.timers.backoff.doublings = 0;
         }

@@ -3,13 +3,14 @@
 //! Rounds, votes and read indexes share a connection with the entries, and wait after all that were sent before them.
 //! So the entries that the follower has not *received* are bounded by an allowance, which is a short time's worth of
 //! the link. The echo of a later round proves receipt without a sync, so a slow disk does not look like a narrow link.
-//! A message may always be sent if all earlier ones have arrived. Safety depends on none of this.
+//! A message may always be sent if all earlier ones have arrived.
 
 use std::collections::VecDeque;
 
 use base::time::{Span, Time};
 use protocol::{Index, Round};
 
+use super::TimedRound;
 use crate::limits::PEER_BACKLOG_BYTES;
 
 /// The allowance rises to at most this multiple of the bytes that were measured. A shaped link lets a short burst pass
@@ -17,7 +18,7 @@ use crate::limits::PEER_BACKLOG_BYTES;
 const GROWTH_MAX: usize = 4;
 
 #[derive(Clone, Debug)]
-pub(super) struct Pacing {
+pub(crate) struct Pacing {
     /// The messages with entries that are not known to have arrived, oldest first.
     unreceived: VecDeque<Sent>,
     unreceived_bytes: usize,
@@ -27,8 +28,7 @@ pub(super) struct Pacing {
     round_trip: Option<Span>,
     /// Bulk data has left no chance to measure the round trip, so entries wait until a round is timed.
     is_draining: bool,
-    /// The round whose echo will measure the round trip, and when it was sent.
-    timed_round: Option<(Round, Time)>,
+    timed_round: Option<TimedRound>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -37,12 +37,14 @@ struct Sent {
     round: Round,
     bytes: usize,
     at: Time,
-    /// The unreceived bytes up to the end of this message when it was sent, and when the first of them were sent.
-    backlog: (usize, Time),
+    /// The unreceived bytes up to the end of this message when it was sent.
+    backlog_bytes: usize,
+    /// When the first of those bytes were sent.
+    backlog_since: Time,
 }
 
 impl Pacing {
-    pub(super) fn new() -> Pacing {
+    pub(crate) fn new() -> Pacing {
         Pacing {
             unreceived: VecDeque::new(),
             unreceived_bytes: 0,
@@ -54,53 +56,61 @@ impl Pacing {
     }
 
     /// Forgets the messages in flight, which may have been lost.
-    pub(super) fn restart(&mut self) {
+    pub(crate) fn restart(&mut self) {
         *self = Pacing { round_trip: self.round_trip, ..Pacing::new() };
     }
 
     /// Whether further entries have to wait.
-    pub(super) fn is_backlogged(&self) -> bool {
+    pub(crate) fn is_backlogged(&self) -> bool {
         self.unreceived_bytes >= self.allowance || self.is_draining
     }
 
-    pub(super) fn round_trip(&self) -> Option<Span> {
+    pub(crate) fn round_trip(&self) -> Option<Span> {
         self.round_trip
     }
 
     /// Records that a heartbeat round has been sent.
-    pub(super) fn time_round(&mut self, now: Time, round: Round) {
+    pub(crate) fn time_round(&mut self, now: Time, round: Round) {
         if self.unreceived_bytes < PEER_BACKLOG_BYTES {
-            self.timed_round.get_or_insert((round, now));
+            self.timed_round.get_or_insert(TimedRound { round, sent_at: now });
             self.is_draining = false;
         }
     }
 
     /// Records a message of `round` with entries up to `last`.
-    pub(super) fn sent(&mut self, now: Time, round: Round, last: Index, bytes: usize) {
+    pub(crate) fn sent(&mut self, now: Time, round: Round, last: Index, bytes: usize) {
         self.unreceived_bytes += bytes;
-        let since = self.unreceived.front().map_or(now, |oldest| oldest.at);
-        self.unreceived.push_back(Sent { last, round, bytes, at: now, backlog: (self.unreceived_bytes, since) });
+        let backlog_bytes = self.unreceived_bytes;
+        let backlog_since = self.unreceived.front().map_or(now, |oldest| oldest.at);
+        self.unreceived.push_back(Sent { last, round, bytes, at: now, backlog_bytes, backlog_since });
     }
 
     /// Records a reply of the follower.
-    pub(super) fn answered(&mut self, now: Time, echoed: Round, matched: Index, heartbeat: Span) {
-        if let Some((_, sent_at)) = self.timed_round.take_if(|(round, _)| *round <= echoed) {
+    pub(crate) fn answered(&mut self, now: Time, echoed: Round, matched: Index, heartbeat: Span) {
+        if let Some(timed) = self.timed_round
+            && timed.round <= echoed
+        {
+            self.timed_round = None;
             // One pause of the follower must not pass for distance.
-            let sample = now.since(sent_at);
+            let sample = now.since(timed.sent_at);
             self.round_trip = Some(self.round_trip.map_or(sample, |known| sample.min(known.times(2) + heartbeat)));
         }
-        let mut measured = None;
-        while let Some(sent) = self.unreceived.front().filter(|sent| sent.round < echoed || sent.last <= matched) {
+        let mut newest_received = None;
+        while let Some(sent) = self.unreceived.front()
+            && (sent.round < echoed || sent.last <= matched)
+        {
             self.unreceived_bytes -= sent.bytes;
-            measured = Some(sent.backlog);
-            self.unreceived.pop_front();
+            newest_received = self.unreceived.pop_front();
         }
-        if let Some((bytes, since)) = measured {
-            self.is_draining |= bytes >= PEER_BACKLOG_BYTES && self.round_trip.is_none() && self.timed_round.is_none();
+        if let Some(sent) = newest_received {
+            let is_unmeasured = self.round_trip.is_none() && self.timed_round.is_none();
+            if is_unmeasured && sent.backlog_bytes >= PEER_BACKLOG_BYTES {
+                self.is_draining = true;
+            }
             // On a link with spare capacity, a measurement spans two receipts, and each takes up to a heartbeat
             // interval and a round trip. The rest lets the allowance grow until even a long link is busy.
             let target = heartbeat.times(4) + self.round_trip.unwrap_or(Span::ZERO).times(8);
-            self.adapt(bytes, now.since(since), target);
+            self.adapt(sent.backlog_bytes, now.since(sent.backlog_since), target);
         }
     }
 

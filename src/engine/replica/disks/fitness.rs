@@ -1,5 +1,5 @@
-//! This node's judgement of its own ability to lead (C-313). It travels in the disk report, and `raft/succession.rs`
-//! draws the conclusions.
+//! This node's judgement of its own ability to lead. It travels in the disk report, and `leadership` draws
+//! the conclusions.
 
 use base::time::Time;
 use protocol::suitability::Suitability;
@@ -7,16 +7,17 @@ use raft::Raft;
 
 use super::REVIEW_INTERVAL;
 use crate::replica::formation::Formation;
+use crate::replica::states::MemberStates;
 
 #[derive(Debug, Default)]
-pub struct OwnSuitability {
+pub struct OwnFitness {
     /// The settings, and the links as they were last examined.
     known: Suitability,
     /// When the links are next examined, which is too costly for every batch.
     next_update: Time,
 }
 
-impl OwnSuitability {
+impl OwnFitness {
     pub fn set_priority(&mut self, priority: u8) {
         self.known.priority = priority;
     }
@@ -30,11 +31,17 @@ impl OwnSuitability {
     }
 
     #[inline]
-    pub(super) fn judge(&mut self, now: Time, has_slow_disk: bool, raft: &Raft, formation: &Formation) -> Suitability {
+    pub(super) fn report(
+        &mut self,
+        now: Time,
+        raft: &Raft,
+        states: &MemberStates,
+        formation: &Formation,
+    ) -> Suitability {
         if now >= self.next_update {
             self.next_update = now + REVIEW_INTERVAL;
-            self.known.reach = raft.reach(now, |voter| formation.is_disk_connected(voter));
+            self.known.reach = states.links(now, raft, |voter| formation.is_disk_connected(voter));
         }
-        Suitability { is_frozen: raft.is_frozen(), has_slow_disk, ..self.known }
+        self.known
     }
 }
