@@ -30,6 +30,7 @@
 #![warn(missing_docs)]
 
 pub mod accesses;
+pub mod address;
 pub mod cause;
 mod codec;
 pub mod command;
@@ -67,6 +68,9 @@ pub mod starts;
 pub mod suitability;
 mod text;
 pub mod timeline;
+#[cfg(feature = "tls")]
+#[doc(hidden)]
+pub mod tls;
 pub mod transaction;
 pub mod users;
 #[doc(hidden)]

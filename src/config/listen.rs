@@ -4,8 +4,8 @@ use std::net::Ipv6Addr;
 use std::path::Path;
 
 use base::time::Span;
-use client::Address;
 use notation::{Millis, items, unquoted};
+use protocol::address::Address;
 use protocol::format::Member;
 use protocol::{Incarnation, NodeId};
 use raftkv::net::listen::{Endpoint, HostName, ListenAt, is_outside, joined};
@@ -360,7 +360,7 @@ pub(super) fn alone(id: NodeId, typed: &MergedSettings, warnings: &mut Vec<Strin
 /// Validates an address that is advertised to clients or peers.
 fn advertised(typed: &MergedSettings, key: &str, text: &str) -> Result<String, ConfigError> {
     let (name, text) = (typed.name(key), unquoted(text));
-    client::check_address(text).map_err(|why| ConfigError::Refused(format!("{name}: {why}")))?;
+    protocol::address::check_address(text).map_err(|why| ConfigError::Refused(format!("{name}: {why}")))?;
     if Address::parse(text).is_ok_and(|address| address.is_unspecified()) {
         return refuse(format!(
             "{name} {text} is not an address to connect to; use the address at which others reach this node"

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use client::Address;
+use protocol::address::Address;
 use protocol::format::Member;
 use raftkv::net::listen::has_address;
 use raftkv::runtime::{ask_each, look_up};

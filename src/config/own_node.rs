@@ -2,10 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
-use client::Address;
 use datadir::layout::Layout;
 use notation::{Peers, items, unquoted};
 use protocol::NodeId;
+use protocol::address::Address;
 
 use super::identity::of_this_node;
 use super::source::{MergedSettings, ServeArgs};

@@ -4,9 +4,9 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use client::Address;
 use notation::{Notation, ParseError, truth, unquoted};
 use protocol::NodeId;
+use protocol::address::Address;
 use protocol::format::Member;
 use raftkv::net::port::Port;
 use raftkv::net::tls::{

@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
-use client::Address;
 use datadir::data_directory::has_log_or_snapshot;
 use datadir::recover;
+use protocol::address::Address;
 use protocol::format::Member;
 use protocol::{Incarnation, NodeId};
 use raftkv::runtime::Config;

@@ -187,7 +187,7 @@ impl Notation for Addresses {
     fn read(text: &str) -> Result<Self, ParseError> {
         let text = unquoted(text);
         let addresses = items(text);
-        let wrong = addresses.iter().find_map(|address| client::check_address(address).err());
+        let wrong = addresses.iter().find_map(|address| protocol::address::check_address(address).err());
         match (wrong, addresses.is_empty()) {
             (Some(why), _) => Err(ParseError::Shape(why)),
             (None, true) => {

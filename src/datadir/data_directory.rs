@@ -195,11 +195,11 @@ impl DataDirectory {
     }
 
     /// Creates the directory unless it exists.
-    pub(crate) fn create(&self) -> Result<(), Failed> {
+    pub fn create(&self) -> Result<(), Failed> {
         self.disk.create_dir(&self.path)
     }
 
-    pub(crate) fn lock(&self) -> Result<DirLock, WalError> {
+    pub fn lock(&self) -> Result<DirLock, WalError> {
         Ok(self.disk.lock_dir(&self.path)?)
     }
 
@@ -217,7 +217,7 @@ impl DataDirectory {
         }
     }
 
-    pub(crate) fn sync(&self) -> Result<(), Failed> {
+    pub fn sync(&self) -> Result<(), Failed> {
         self.disk.sync_dir(&self.path).map_err(Failed::to("sync", &self.path))
     }
 

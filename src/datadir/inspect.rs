@@ -4,24 +4,25 @@ use std::io::{self, Write as _};
 use std::path::Path;
 
 use base::disk::{Disk, Failed};
+use etcd_format::{NodeLimits, ReadArgs, Unusable};
 use jiff::Timestamp;
 use notation::{full_time, rfc_3339};
 use ring::digest::{Context, SHA256};
 use serde_json::{Value, json};
 use storage::snapshot::{self, Past, Report, SnapshotError};
 
-use crate::restore::etcd::{self, NodeLimits, ReadArgs};
+use crate::restore::past::read_etcd;
 use crate::restore::{RestoreError, Source};
 
 /// Prints a snapshot file's metadata or the reason why the file is unusable. Returns the exit code, which is 9 for a damaged file.
 /// A pipe is always read to the end. A snapshot of etcd is compared with the limits of `node`.
 pub fn run(file: &Path, reads_all: bool, args: ReadArgs, node: Option<NodeLimits>, as_json: bool) -> u8 {
     let (source, mut of_etcd) = match Source::open(file).map_err(SnapshotError::Disk) {
-        Ok(Source::Stream(stream)) => match etcd::refuse_stream(stream) {
+        Ok(Source::Stream(stream)) => match etcd_format::refuse_stream(stream).map_err(RestoreError::from) {
             Ok(stream) => (Ok(Source::Stream(stream)), Ok(None)),
             Err(error) => return refuse(error.code(), &error.to_string(), &error.hint(), as_json),
         },
-        source => (source, etcd::summarise(&Disk::real(), file, args)),
+        source => (source, etcd_format::summarise(&Disk::real(), file, args).map_err(RestoreError::from)),
     };
     if let (Ok(Some((summary, _))), Some(node)) = (&mut of_etcd, node) {
         summary.compare_with(&node);
@@ -68,12 +69,14 @@ pub struct Totals {
 /// Verifies a snapshot of etcd or of raftkv. Like etcd's tools, this accepts a member's own `db`, which has no hash.
 pub fn totals(path: &Path) -> Result<Totals, RestoreError> {
     let disk = Disk::real();
-    let of_etcd = match etcd::read(&disk, path, ReadArgs::default()) {
-        Err(RestoreError::EtcdWithoutHash(_)) => etcd::read(&disk, path, ReadArgs { skip_hash_check: true }),
+    let of_etcd = match read_etcd(&disk, path, ReadArgs::default(), None) {
+        Err(RestoreError::Etcd(Unusable::WithoutHash(_))) => {
+            read_etcd(&disk, path, ReadArgs { skip_hash_check: true }, None)
+        }
         read => read,
     };
     let (revision, keys, log_entries) = match of_etcd? {
-        Some(state) => (state.revision.0, state.keys.len() as u64, 0),
+        Some((state, _)) => (state.revision.0, state.keys.len() as u64, 0),
         None => {
             let report = snapshot::verify(path)?;
             let summary = report.summary();

@@ -15,21 +15,21 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use base::disk::{Disk, Failed};
+use etcd_format::{RestoreArgs, placeholder};
 use notation::quoted;
 use rustix::fs::{FlockOperation, flock};
 use storage::limits::RESTORE_REVISIONS_SKIPPED;
 
 use crate::data_directory::is_sign_of_node;
-use crate::restore::etcd::{self, RestoreArgs, placeholder};
 use crate::restore::{self, NewNode, RestoreError, RestoredNode, Source, owner};
 
-pub(crate) const MEMBER: &str = "member";
+pub const MEMBER: &str = "member";
 /// The directory that gets its final name once it is complete.
-pub(crate) const UNFINISHED: &str = "member.tmp";
+pub const UNFINISHED: &str = "member.tmp";
 const NODE: &str = "raftkv";
 const DATABASE: &str = "snap/db";
 /// The file in a node's directory that says what it was converted from, until etcd's files are retired (C-211).
-pub(crate) const FROM_ETCD: &str = "FROM-ETCD";
+pub const FROM_ETCD: &str = "FROM-ETCD";
 
 /// Where a data directory has a node's files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,7 +75,7 @@ pub fn node_dir_as_etcd(data: &Path) -> Result<PathBuf, String> {
     }
 }
 
-pub(crate) fn is_etcds(data: &Path) -> bool {
+pub fn is_etcds(data: &Path) -> bool {
     matches!(contents(data), Ok(Contents::Etcd))
 }
 
@@ -154,13 +154,13 @@ pub fn restore(
 ) -> Result<RestoredNode, RestoreError> {
     // etcd's runbooks pass a jump whatever the file. After raftkv's own files, the revisions jump further by
     // themselves.
-    let is_needed = |jump: &u64| *jump > RESTORE_REVISIONS_SKIPPED || etcd::open(&Disk::real(), file).is_some();
+    let is_needed = |jump: &u64| *jump > RESTORE_REVISIONS_SKIPPED || etcd_format::open(&Disk::real(), file).is_some();
     let args = RestoreArgs { bump_revision: args.bump_revision.filter(is_needed), ..args };
     let source = Source::open(file)?;
     if node.data.exists() {
         return restore::restore(source, &node, args, None, random);
     }
-    let place = owner::first_existing(&data.join(MEMBER));
+    let place = notation::first_existing(&data.join(MEMBER));
     create(data, |dir| {
         // This comes first, because `data` outlasts a restore that fails. The node's files get the owner of `dir`.
         for dir in [NODE, "wal", "snap"].map(|name| dir.with_file_name(name)) {
@@ -178,7 +178,7 @@ fn prepare(disk: &Disk, member: &Path) -> Result<(), Failed> {
     disk.sync_dir(&member.join("snap")).map_err(Failed::to("sync", &path))
 }
 
-pub(crate) fn write_placeholder(path: &Path) -> Result<(), Failed> {
+pub fn write_placeholder(path: &Path) -> Result<(), Failed> {
     let write = |mut file: File| file.write_all(placeholder::TEXT.concat().as_bytes()).and_then(|()| file.sync_all());
     File::create(path).and_then(write).map_err(Failed::to("write", path))
 }
@@ -199,7 +199,7 @@ fn is_placeholder(member: &Path) -> bool {
 }
 
 /// Returns the names in a directory. A missing directory has none.
-pub(crate) fn list(dir: &Path) -> io::Result<Vec<PathBuf>> {
+pub fn list(dir: &Path) -> io::Result<Vec<PathBuf>> {
     match fs::read_dir(dir) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
         entries => entries?.map(|entry| Ok(entry?.file_name().into())).collect(),
@@ -239,7 +239,7 @@ fn both(one: &Path, other: &Path) -> String {
 
 /// The remedy leaves `data` in place, because it may be a mount point, or a link to a disk of its own. If `member` is
 /// one of these, it stays too.
-pub(crate) fn of_etcd(data: &Path, why: &str) -> String {
+pub fn of_etcd(data: &Path, why: &str) -> String {
     let shown = data.display().to_string();
     let dir = quoted(&shown);
     let member = data.join(MEMBER);

@@ -6,9 +6,8 @@
 
 mod diverged;
 mod error;
-pub mod etcd;
 mod loaded;
-pub mod owner;
+pub(crate) mod owner;
 pub mod past;
 mod restored;
 
@@ -18,6 +17,7 @@ use std::path::{Path, PathBuf};
 use base::disk::{DirLock, Disk, Failed};
 use engine::node::clock_record;
 use engine::replica::{self, ClockRecord};
+use etcd_format::{EtcdSummary, RestoreArgs, Unusable};
 use log::warn;
 use notation::Point;
 use protocol::NodeId;
@@ -79,7 +79,7 @@ pub struct NewNode {
 pub fn restore(
     source: Source,
     node: &NewNode,
-    args: etcd::RestoreArgs,
+    args: RestoreArgs,
     at: Option<&Point>,
     random: impl Fn() -> io::Result<u64>,
 ) -> Result<RestoredNode, RestoreError> {
@@ -92,7 +92,7 @@ pub fn restore(
         }
     }
     let random = || random().map_err(RestoreError::io("draw", Path::new("a random number")));
-    let place = owner::first_existing(&node.data);
+    let place = notation::first_existing(&node.data);
     // The directory may also hold the files of others, which must keep their owners.
     let is_restored = |name: &Path| {
         is_node_file(name) || ["LOCK", clock_record::NAME, State::Restoring.marker()].map(Path::new).contains(&name)
@@ -107,7 +107,7 @@ pub fn restore_on(
     disk: &Disk,
     source: Source,
     node: &NewNode,
-    args: etcd::RestoreArgs,
+    args: RestoreArgs,
     at: Option<&Point>,
     random: [u64; 2],
     set_owner: &dyn Fn(&Path) -> io::Result<()>,
@@ -117,15 +117,15 @@ pub fn restore_on(
     let converted = dir.join(CONVERTED);
     // A file is verified before anything is written. A stream is verified while it is spooled.
     let verified = match &source {
-        Source::File(path) => match etcd::read_at(disk, path, args.read, at)? {
+        Source::File(path) => match past::read_etcd(disk, path, args.read, at)? {
             Some((mut snapshot, revision)) => {
                 let rewound = (revision < snapshot.revision).then(|| snapshot.finish_rewinding(revision));
                 // A restore needs none of the cluster's records, so their damage must not prevent it.
-                let cluster = etcd::read_cluster(disk, path).unwrap_or_default();
+                let cluster = etcd_format::read_cluster(disk, path).unwrap_or_default();
                 if cluster.have_users_changed() && !args.read.skip_hash_check {
-                    return Err(RestoreError::EtcdUsersChanged);
+                    return Err(Unusable::UsersChanged.into());
                 }
-                let summary = etcd::EtcdSummary::of(&snapshot, args.read).in_cluster(&cluster);
+                let summary = EtcdSummary::of(&snapshot, args.read).in_cluster(&cluster);
                 let origin = Origin::Etcd(summary, args.jump(), rewound);
                 return convert(directory, snapshot, origin, node, random, set_owner);
             }
@@ -254,7 +254,7 @@ fn may_be_restored(name: &Path) -> bool {
 /// Copies a stream to a file in the directory, stopping at the first invalid byte.
 fn spool(disk: &Disk, dir: &Path, source: Source) -> Result<Backup, RestoreError> {
     let Source::Stream(stream) = source else { unreachable!("a file was verified") };
-    let stream = etcd::refuse_stream(stream)?;
+    let stream = etcd_format::refuse_stream(stream)?;
     let path = dir.join(SPOOL);
     let file = disk.create(&path).map_err(RestoreError::io("create", &path))?;
     let mut written = 0;
@@ -298,7 +298,7 @@ fn make(
 }
 
 /// Writes the meta files of a node that begins with a snapshot, whose source has the feature level `level`.
-fn write_meta(
+pub fn write_meta(
     directory: &DataDirectory,
     lock: DirLock,
     node: NodeId,

@@ -1,7 +1,7 @@
 //! Parsers for the values of settings. Each kind of value has one parser, shared by the settings file, environment variables and
 //! flags of both nodes and clients. A parser accepts all common unambiguous notations; its errors give the reason and a valid example.
 //!
-//! Addresses are parsed by `client::Address`, because the client library needs them too.
+//! Addresses are parsed by `protocol::address`, because the client library needs them too.
 #![allow(clippy::disallowed_methods, reason = "tests of paths create files")]
 
 mod amount;
@@ -33,7 +33,8 @@ pub use list::items;
 pub use log_file::{log_file_options, restrict_log_file};
 pub use object::{Object, Secrets, encryption_key};
 pub use path::{
-    Intended, behind_links, existing_or_intended, intended_path, refuse_url, sync_directory, unless_unsupported,
+    Intended, behind_links, existing_or_intended, first_existing, intended_path, refuse_url, sync_directory,
+    unless_unsupported,
 };
 pub use peers::{Peers, conflict};
 pub use point::{Dated, Point, Undated, full_time, local_time, rfc_3339};

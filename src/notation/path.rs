@@ -144,6 +144,12 @@ fn variable_in(path: &str) -> Option<&str> {
     Some(&path[start..start + length + usize::from(closed)])
 }
 
+/// Returns `dir` if it exists, or else its nearest existing ancestor.
+pub fn first_existing(dir: &Path) -> PathBuf {
+    let named = dir.ancestors().filter(|place| *place != Path::new(""));
+    named.map(Path::to_owned).find(|place| place.exists()).unwrap_or_else(|| ".".into())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -2,7 +2,7 @@
 
 use std::str::FromStr;
 
-use client::Address;
+use protocol::address::Address;
 use protocol::format::Member;
 use protocol::{Incarnation, NodeId};
 
@@ -44,11 +44,11 @@ fn member(text: &str) -> Result<Member, String> {
     let (id, addresses) = text.split_once('=').ok_or_else(shape)?;
     let id = id.parse().map_err(|_| shape())?;
     if addresses.contains("://") {
-        client::check_address(addresses)?;
+        protocol::address::check_address(addresses)?;
     }
     let (client, peer) = addresses.split_once('/').ok_or_else(shape)?;
     for address in [client, peer] {
-        client::check_address(address).map_err(|why| format!("node {id}: {why}"))?;
+        protocol::address::check_address(address).map_err(|why| format!("node {id}: {why}"))?;
     }
     Ok(Member {
         id: NodeId(id),

@@ -3,7 +3,6 @@
 mod as_etcd;
 mod backups;
 mod endpoints;
-mod moving;
 
 use std::ffi::OsString;
 use std::io::Write as _;
@@ -69,8 +68,8 @@ enum Command {
     #[command(subcommand, before_help = RECOVER_EXAMPLES)]
     Recover(RecoverVerb),
     /// Move from etcd, or back to it
-    #[command(subcommand, before_help = moving::EXAMPLES)]
-    Move(moving::MoveVerb),
+    #[command(subcommand, before_help = migration_commands::EXAMPLES)]
+    Move(migration_commands::MoveVerb),
     #[command(flatten)]
     Client(cli::ClientCommand),
 }
@@ -211,7 +210,13 @@ fn main() -> ExitCode {
         }
         Command::Archive(verb) => archives::run(&verb, &globals),
         Command::Recover(verb) => recover(&verb, &globals),
-        Command::Move(verb) => moving::run(&verb, &globals, last_command(&matches)),
+        Command::Move(verb) => {
+            let hooks = migration_commands::Hooks {
+                check_snapshot: backups::check_snapshot,
+                choose_endpoints: endpoints::choose_only_one,
+            };
+            migration_commands::run(&verb, &globals, last_command(&matches), hooks)
+        }
         Command::Client(command) => cli::run(command, &globals, PROGRAM),
     }
 }

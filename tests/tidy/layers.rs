@@ -28,10 +28,7 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
         ],
     ),
     ("src/engine/", &[&["limits", "unsupported"], &["audit", "replica"], &["node", "slow"], &["service"]]),
-    (
-        "src/datadir/",
-        &[&["data_directory", "limits"], &["restore"], &["inspect", "layout"], &["recover"], &["enrol", "takeover"]],
-    ),
+    ("src/datadir/", &[&["data_directory"], &["restore"], &["inspect", "layout"], &["recover"], &["enrol"]]),
     ("src/server/", &[&["background", "limits", "supervisor"], &["logging"], &["net", "system"], &["runtime"]]),
 ];
 
@@ -83,6 +80,7 @@ const PURE: &[&str] = &[
     "src/engine/node/",
     "src/engine/replica/",
     "src/engine/service/",
+    "src/etcd-wire/",
     "src/front/",
     "src/health/",
     "src/kv/",

@@ -1,6 +1,7 @@
-//! Checks the published crates and the install commands. `cargo package -p raftkv-protocol -p raftkv-client` must work.
+//! Checks the diagram of the crates, the published crates and the install commands.
+//! `cargo package -p raftkv-protocol -p raftkv-client` must work.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
 
 use serde_json::Value;
@@ -15,11 +16,62 @@ fn cargo(arguments: &[&str]) -> String {
     String::from_utf8(output.stdout).expect("UTF-8")
 }
 
+fn metadata() -> Value {
+    serde_json::from_str(&cargo(&["metadata", "--no-deps", "--offline", "--format-version", "1"])).expect("JSON")
+}
+
+/// Each crate of the project, with those that it uses.
+type Graph = BTreeMap<String, BTreeSet<String>>;
+
+/// The dependencies in the manifests, without those that only a crate's tests have.
+fn graph_of_manifests() -> Graph {
+    let name = |item: &Value| item["name"].as_str().expect("a name").trim_start_matches("raftkv-").to_owned();
+    let mut graph = Graph::new();
+    for package in metadata()["packages"].as_array().expect("packages") {
+        let dependencies = package["dependencies"].as_array().expect("dependencies").iter();
+        let own = dependencies.filter(|dependency| dependency["path"].is_string() && dependency["kind"] != "dev");
+        graph.insert(name(package), own.map(name).collect());
+    }
+    graph
+}
+
+/// Whether `from` uses `to`, itself or through other crates.
+fn leads_to(graph: &Graph, from: &str, to: &str) -> bool {
+    graph[from].iter().any(|next| next == to || leads_to(graph, next, to))
+}
+
+/// Reads the lines `a -> b, c` of the diagram. A crate that uses no other has no arrow.
+fn graph_of_diagram() -> Graph {
+    let page = std::fs::read_to_string(root().join("docs/internals/architecture.md")).expect("the page");
+    let (_, section) = page.split_once("\n## Layers\n").expect("the section");
+    let diagram = section.split("```").nth(1).expect("a diagram").trim_start_matches("text");
+    let mut graph = Graph::new();
+    for line in diagram.lines() {
+        let mut names = line.split([' ', ',']).filter(|word| !["", "->"].contains(word)).map(str::to_owned);
+        if let Some(name) = names.next() {
+            graph.insert(name, names.collect());
+        }
+    }
+    graph
+}
+
+/// The diagram leaves out an arrow that follows from the others.
+#[test]
+fn the_architecture_draws_every_crate_with_its_dependencies() {
+    let manifests = graph_of_manifests();
+    let mut diagram = graph_of_diagram();
+    for (name, used) in &manifests {
+        let is_implied = |one: &str| used.iter().any(|other| leads_to(&manifests, other, one));
+        let arrows = BTreeSet::from_iter(used.iter().filter(|one| !is_implied(one)).cloned());
+        assert_eq!(diagram.remove(name), Some(arrows), "the line of `{name}` in the diagram, and by its manifest");
+    }
+    assert!(diagram.is_empty(), "these crates do not exist: {diagram:?}");
+}
+
 /// A path dependency without a version works only inside the workspace, so `cargo package` refuses it.
 #[test]
 fn published_crates_depend_on_versions() {
-    let metadata: Value =
-        serde_json::from_str(&cargo(&["metadata", "--no-deps", "--offline", "--format-version", "1"])).expect("JSON");
+    let metadata = metadata();
     for name in PUBLISHED {
         let mut packages = metadata["packages"].as_array().expect("packages").iter();
         let package = packages.find(|package| package["name"] == name).expect(name);

@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use client::Client;
-use front::etcd::messages::{LeaseGrantRequest, TxnRequest};
+use etcd_wire::messages::{LeaseGrantRequest, TxnRequest};
 use net::Caller;
 use net::grpc::path;
 use protocol::command::Operation;

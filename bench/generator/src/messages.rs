@@ -1,8 +1,8 @@
 //! Parts of etcd's requests, which are encoded without a buffer of their own, and of its replies.
 
-use front::etcd::messages::{self, CompareTarget, PutRequest, RangeRequest, RequestOp, ResponseHeader};
-use front::etcd::wire::table::Malformed;
-use front::etcd::wire::{Encode, Sink};
+use etcd_wire::messages::{self, CompareTarget, PutRequest, RangeRequest, RequestOp, ResponseHeader};
+use etcd_wire::protobuf::{Encode, Sink};
+use etcd_wire::table::Malformed;
 
 /// The comparison of a key's mod revision with a number, which is 0 for a key that does not exist.
 pub(crate) struct HasRevision<'a>(pub(crate) &'a [u8], pub(crate) i64);

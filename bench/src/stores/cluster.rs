@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use client::{Cause, Client, ScanOptions, Settings};
-use front::etcd::messages::MoveLeaderRequest;
+use etcd_wire::messages::MoveLeaderRequest;
 use generator::load::watchers::{Port, Watchers};
 use generator::load::{Target, probe};
 use generator::machine::process::Monitored;

@@ -4,13 +4,13 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Component, Path, PathBuf};
 
 use base::limits::MEMBERS_MAX;
-use client::Address;
 use datadir::enrol::{self, Enrolment, Flags, Token};
 use datadir::layout::{self, Layout};
-use datadir::takeover;
 use engine::limits::DESCRIPTION_BYTES_MAX;
 use engine::node::enrolment;
+use migration_node::takeover;
 use notation::Peers;
+use protocol::address::Address;
 use protocol::roster;
 use raftkv::runtime::{EtcdMember, InitialMember, Url, look_up};
 

@@ -8,7 +8,7 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use base::limits::memory::{Budgets, Shape, default_io_threads};
-use datadir::restore::etcd::NodeLimits;
+use etcd_format::NodeLimits;
 use notation::{decode, read_at_most, set_variable_of};
 
 use crate::etcd::MemberHost;

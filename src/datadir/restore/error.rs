@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use base::disk::Failed;
 use base::exit_code;
+use etcd_format::{FileError, Unusable};
 use notation::Undated;
 use protocol::ClusterId;
 use storage::snapshot::SnapshotError;
@@ -31,33 +32,15 @@ pub enum RestoreError {
     /// A server or another restore is using the directory.
     #[error("{0} is in use by a running server or restore")]
     InUse(PathBuf),
-    /// The file is in etcd's format, but damaged.
-    #[error("{0}")]
-    EtcdDamaged(String),
-    /// The file is in etcd's format, but does not end with a hash.
-    #[error(
-        "{0} does not end with a SHA-256: it is a damaged snapshot, or a member's own file, which may lack \
-         acknowledged writes"
-    )]
-    EtcdWithoutHash(PathBuf),
-    /// The file is the text that a member has as `member/snap/db`.
-    #[error("{0} has no data: a member that runs raftkv keeps its data in member/raftkv")]
-    Placeholder(PathBuf),
+    /// The file is one of etcd, and cannot be restored.
+    #[error(transparent)]
+    Etcd(#[from] Unusable),
     /// `--bump-revision` was given for a backup of raftkv.
     #[error("--bump-revision is for snapshots of etcd, but this is a backup of raftkv")]
     NotEtcd,
     /// The node has diverged, and the backup has entries that may be uncommitted.
     #[error("cannot replace the node's state: this backup is from a node that had no majority")]
     Uncertain,
-    /// The snapshot of etcd exceeds a limit, or has a user or role that cannot be kept.
-    #[error("{0}")]
-    EtcdUnsupported(String),
-    /// The snapshot is from a frozen etcd that has left its users unprotected (C-210).
-    #[error("etcd's users or roles have changed since the freeze, which any client could have done")]
-    EtcdUsersChanged,
-    /// A snapshot of etcd was given as a pipe.
-    #[error("the input is a snapshot of etcd, which cannot be read from a pipe")]
-    EtcdStream,
     /// The backup of an undo was given as a pipe.
     #[error("the backup is read twice, so it cannot come from a pipe")]
     Stream,
@@ -71,7 +54,7 @@ pub enum RestoreError {
 
 impl RestoreError {
     /// To be used as `.map_err(RestoreError::io("sync", path))`.
-    pub(super) fn io<'a>(operation: &'static str, path: &'a Path) -> impl FnOnce(io::Error) -> RestoreError + 'a {
+    pub fn io<'a>(operation: &'static str, path: &'a Path) -> impl FnOnce(io::Error) -> RestoreError + 'a {
         move |source| RestoreError::Disk(Failed::to(operation, path)(source))
     }
 
@@ -79,12 +62,8 @@ impl RestoreError {
     pub fn code(&self) -> (&'static str, u8) {
         match self {
             RestoreError::Snapshot(error) => error.code(),
-            RestoreError::EtcdDamaged(_) | RestoreError::EtcdWithoutHash(_) => ("DAMAGED", exit_code::PROBLEMS),
-            RestoreError::EtcdUnsupported(_) => ("TOO_LARGE", exit_code::USAGE),
-            RestoreError::EtcdUsersChanged => ("USERS_CHANGED", exit_code::PROBLEMS),
-            RestoreError::EtcdStream | RestoreError::Stream | RestoreError::NotEtcd | RestoreError::Placeholder(_) => {
-                ("USAGE", exit_code::USAGE)
-            }
+            RestoreError::Etcd(unusable) => unusable.code(),
+            RestoreError::Stream | RestoreError::NotEtcd => ("USAGE", exit_code::USAGE),
             RestoreError::Point(undated) => (undated.name, undated.exit),
             RestoreError::Uncertain => ("UNCERTAIN", exit_code::CONFLICT),
             RestoreError::HasData(_) => ("HAS_DATA", exit_code::CONFLICT),
@@ -114,24 +93,9 @@ impl RestoreError {
             RestoreError::OtherCluster(_) | RestoreError::TooOld(_) | RestoreError::Uncertain => {
                 "take a new snapshot from the cluster's other nodes with `raftkv snapshot save`".to_owned()
             }
-            RestoreError::EtcdDamaged(_) => "take a new snapshot with `etcdctl snapshot save`".to_owned(),
-            RestoreError::EtcdWithoutHash(_) => {
-                "take a snapshot with `etcdctl snapshot save`; if this file is all that is left, add --skip-hash-check"
-                    .to_owned()
-            }
-            RestoreError::Placeholder(_) => {
-                "save the stopped member with `raftkv recover save DATA-DIR FILE` and use that file, or start it with \
-                 --force-new-cluster. For backups, use `etcdctl snapshot save`"
-                    .to_owned()
-            }
-            RestoreError::EtcdUsersChanged => {
-                "run `raftkv move cancel`, review the users, and freeze again; if this file is all that is left, add \
-                 --skip-hash-check"
-                    .to_owned()
-            }
+            RestoreError::Etcd(unusable) => unusable.hint().to_owned(),
             RestoreError::NotEtcd => "leave it out: the revisions jump far enough by themselves".to_owned(),
-            RestoreError::EtcdUnsupported(_) => "change or remove that in etcd, and take a new snapshot".to_owned(),
-            RestoreError::EtcdStream | RestoreError::Stream => "save it to a file, and name that file".to_owned(),
+            RestoreError::Stream => "save it to a file, and name that file".to_owned(),
             RestoreError::Point(undated) => undated.hint.clone(),
             RestoreError::InUse(_) => "stop the server, or name another directory".to_owned(),
             RestoreError::Meta(WalError::Newer { .. }) => base::exit::NEWER_FORMAT_HINT.to_owned(),
@@ -140,12 +104,21 @@ impl RestoreError {
         }
     }
 
-    pub(crate) fn is_full(&self) -> bool {
+    pub fn is_full(&self) -> bool {
         match self {
             RestoreError::Snapshot(error) => error.is_no_space(),
             RestoreError::Meta(error) => error.is_no_space(),
             RestoreError::Disk(failed) => failed.is_full(),
             _ => false,
+        }
+    }
+}
+
+impl From<FileError> for RestoreError {
+    fn from(error: FileError) -> Self {
+        match error {
+            FileError::Unusable(unusable) => RestoreError::Etcd(unusable),
+            FileError::Disk(failed) => RestoreError::Disk(failed),
         }
     }
 }

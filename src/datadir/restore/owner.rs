@@ -6,12 +6,6 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::{MetadataExt as _, chown};
 use std::path::{Path, PathBuf};
 
-/// Returns `dir` if it exists, or else its nearest existing ancestor.
-pub fn first_existing(dir: &Path) -> PathBuf {
-    let named = dir.ancestors().filter(|place| *place != Path::new(""));
-    named.map(Path::to_owned).find(|place| place.exists()).unwrap_or_else(|| ".".into())
-}
-
 /// Gives the files in `dir` whose names `is_restored` selects, and the directories from there up to `place`, to the
 /// owner of `place`.
 ///

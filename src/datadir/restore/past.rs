@@ -5,6 +5,7 @@ use std::path::Path;
 use base::disk::{Disk, Temporary};
 use base::exit_code;
 use engine::replica;
+use etcd_format::ReadArgs;
 use notation::{Dated, Point, Undated};
 use protocol::reply::{Item, Versioned};
 use protocol::transaction::Expiry;
@@ -12,7 +13,7 @@ use protocol::{ClusterId, Index, SessionId};
 use serde_json::{Value, json};
 use storage::snapshot::{Backup, ForeignState, Past, Rewound};
 
-use super::{RestoreError, etcd};
+use super::RestoreError;
 
 /// A revision of a backup.
 #[derive(Clone, Copy, Debug)]
@@ -58,7 +59,7 @@ impl PastKeys {
         if path == Path::new("-") || path.metadata().is_ok_and(|found| !found.is_file() && !found.is_dir()) {
             return Err(RestoreError::Stream);
         }
-        if let Some((state, revision)) = etcd::read_at(&disk, path, etcd::ReadArgs::default(), point)? {
+        if let Some((state, revision)) = read_etcd(&disk, path, ReadArgs::default(), point)? {
             let chosen = Chosen { revision, dated: None };
             return Ok(PastKeys { chosen, contents: Contents::Etcd(state), _converted: None });
         }
@@ -124,7 +125,27 @@ impl PastKeys {
     }
 }
 
-pub(super) fn not_in_file(revision: Index, first: Index, last: Index) -> RestoreError {
+/// Reads a file of etcd as of `at`, or of its end, and returns that revision too. Returns `None` for any other file.
+pub(crate) fn read_etcd(
+    disk: &Disk,
+    path: &Path,
+    args: ReadArgs,
+    at: Option<&Point>,
+) -> Result<Option<(ForeignState, Index)>, RestoreError> {
+    let until = match at {
+        Some(Point::Revision(revision)) => Some(*revision),
+        Some(Point::Time { .. }) if etcd_format::open(disk, path).is_some() => return Err(no_times_in_etcd()),
+        Some(Point::Time { .. }) | None => None,
+    };
+    let Some((state, first)) = etcd_format::read(disk, path, args, until)? else { return Ok(None) };
+    let revision = until.unwrap_or(state.revision);
+    if !(first..=state.revision).contains(&revision) {
+        return Err(not_in_file(revision, first, state.revision));
+    }
+    Ok(Some((state, revision)))
+}
+
+fn not_in_file(revision: Index, first: Index, last: Index) -> RestoreError {
     let (name, exit) =
         if revision > last { ("FUTURE_REVISION", exit_code::USAGE) } else { ("COMPACTED", exit_code::OTHER) };
     let has = if first == last { format!("only revision {last}") } else { format!("the revisions {first} to {last}") };
@@ -132,7 +153,7 @@ pub(super) fn not_in_file(revision: Index, first: Index, last: Index) -> Restore
     RestoreError::Point(Undated { name, exit, what: format!("the file lacks revision {revision}: it has {has}"), hint })
 }
 
-pub(super) fn no_times_in_etcd() -> RestoreError {
+fn no_times_in_etcd() -> RestoreError {
     let what = "a snapshot of etcd has no times".to_owned();
     RestoreError::Point(Undated {
         name: "NO_TIMES",

@@ -2,11 +2,11 @@
 
 use std::fmt;
 
+use etcd_format::{EtcdSummary, NodeLimits};
 use protocol::ClusterId;
 use serde_json::{Value, json};
 use storage::snapshot::{LogTail, Rewound, Summary};
 
-use super::etcd::{EtcdSummary, NodeLimits};
 use super::past::{self, Chosen};
 
 #[derive(Clone, Debug)]

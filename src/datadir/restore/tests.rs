@@ -413,8 +413,8 @@ fn restore_both_layouts(file: &Path, flat: &Path, member: &Path) -> [Result<Rest
     let at = |data| NewNode { data, ..node(0) };
     let nested = at(crate::layout::Layout::Member.node_dir(member));
     [
-        restore(stream, &at(flat.to_owned()), etcd::RestoreArgs::default(), None, || Ok(9)),
-        crate::layout::restore(file, member, nested, etcd::RestoreArgs::default(), || Ok(9)),
+        restore(stream, &at(flat.to_owned()), RestoreArgs::default(), None, || Ok(9)),
+        crate::layout::restore(file, member, nested, RestoreArgs::default(), || Ok(9)),
     ]
 }
 

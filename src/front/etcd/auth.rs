@@ -16,6 +16,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use base::time::{Span, Time};
 use engine::replica::WriteResult;
 use engine::service::{Identity, Route};
+use etcd_wire::messages::{AuthStatusResponse, AuthenticateRequest, AuthenticateResponse};
 use kv::Outcome;
 use kv::limits::{TOKENS_MAX, TOKENS_PER_USER_MAX};
 use protocol::command::Command;
@@ -28,7 +29,6 @@ use super::call::pool::submit_detached;
 use super::call::reply::Reply;
 use super::call::work::{Task, Work};
 use super::limits::TIMEOUT_MS;
-use super::messages::{AuthStatusResponse, AuthenticateRequest, AuthenticateResponse};
 use super::status::Status;
 use token::{Level, Token, log_time};
 

@@ -3,6 +3,12 @@
 use std::sync::Arc;
 
 use engine::replica::Called;
+use etcd_wire::messages::{
+    Member, MemberAddRequest, MemberAddResponse, MemberId, MemberListRequest, MemberListResponse, MemberUpdateRequest,
+    ResponseHeader,
+};
+use etcd_wire::protobuf::{Encode, Sink};
+use etcd_wire::table::Built;
 use protocol::configuration::Configuration;
 use protocol::member_calls::{CallError, MemberCall};
 use protocol::roster::{Description, address};
@@ -13,13 +19,7 @@ use super::Settings;
 use super::call::context::{Context, Halt, Operation};
 use super::call::reply::Reply;
 use super::call::work::Work;
-use super::messages::{
-    Member, MemberAddRequest, MemberAddResponse, MemberId, MemberListRequest, MemberListResponse, MemberUpdateRequest,
-    ResponseHeader,
-};
 use super::status::Status;
-use super::wire::table::Built;
-use super::wire::{Encode, Sink};
 
 #[derive(Clone, Copy, Debug)]
 pub struct Header {

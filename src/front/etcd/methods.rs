@@ -1,12 +1,13 @@
 //! The table of methods, with their paths in gRPC and in the gateway.
 
+use etcd_wire::messages::{self, Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest};
+use etcd_wire::table::{Message as _, Schema};
+
 use super::auth::{admin, roles, users};
 use super::call::work::Handler;
 use super::kv::{self, transaction};
 use super::maintenance::{self, backup};
-use super::messages::{self, Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest};
 use super::status::{Code, Status};
-use super::wire::table::{Message as _, Schema};
 use super::{auth, cluster, election, lease, pages};
 use crate::RequestKind;
 

@@ -5,7 +5,7 @@
 //!                 <-- call::Reply <-- a listing of keys, or events <--- the history
 //! ```
 //!
-//! [`messages`] and `methods` are the tables of the API, and `call` runs one call. The handlers are sorted by etcd's
+//! [`etcd_wire::messages`] and `methods` are the tables of the API, and `call` runs one call. The handlers are sorted by etcd's
 //! services: `kv`, `watch`, `lease`, `election`, `cluster`, `maintenance` and `auth`.
 //!
 //! The service's responses only mark a call as ready. All handlers run in [`FrontEnd::take`], where one pin of the store serves a connection's calls.
@@ -15,17 +15,16 @@ mod auth;
 mod call;
 mod cluster;
 mod election;
+pub mod json;
 mod kv;
 mod lease;
 pub mod limits;
 mod maintenance;
-pub mod messages;
 mod methods;
 mod metrics;
 mod pages;
 mod status;
 mod watch;
-pub mod wire;
 
 use std::sync::Arc;
 

@@ -1,14 +1,14 @@
 //! The pages beside the gateway, and gRPC's health service. The request of a page is its path and query.
 
+use etcd_wire::messages::{HealthCheckRequest, HealthCheckResponse, ServingStatus};
+use etcd_wire::protobuf::Sink;
 use health::{Kind, Probe, Question};
 
 use super::call::context::{Context, Halt};
 use super::call::reply::Reply;
 use super::call::work::{Task, Work};
 use super::maintenance::API_VERSION;
-use super::messages::{HealthCheckRequest, HealthCheckResponse, ServingStatus};
 use super::status::{Code, Status};
-use super::wire::Sink;
 
 pub fn check_health(context: &mut Context<'_>, request: &[u8], _: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
     let status = serving_status(context, request)?;

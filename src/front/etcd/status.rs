@@ -4,10 +4,10 @@ use std::borrow::Cow;
 
 use engine::replica::WriteResult;
 use engine::service::Refusal;
+use etcd_wire::table::Malformed;
 use kv::{Executed, Outcome};
 use protocol::reply::Reason;
 
-use super::wire::table::Malformed;
 use crate::requests::{ErrorKind, RequestKind};
 
 /// A gRPC status code.

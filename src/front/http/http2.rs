@@ -5,11 +5,11 @@
 //! is forgotten at once, and any work that it has started keeps its credit until it ends.
 
 use base::time::Time;
+use etcd_wire::hpack;
 
 use super::discarded::Discarded;
 use super::{
     Event, HEAD_BYTES_MAX, Head, INITIAL_WINDOW, Requests, STREAMS_MAX, Stop, StreamId, StreamLimit, Streams, decimal,
-    hpack,
 };
 
 pub(super) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";

@@ -3,10 +3,8 @@
 //! A `Transport` turns input into `Event`s of numbered streams, and writes their responses. HTTP/1.1 has one stream at a time.
 
 mod discarded;
-pub mod hpack;
 mod http1;
 mod http2;
-mod huffman;
 mod request;
 mod streams;
 #[cfg(test)]

@@ -2,6 +2,7 @@
 
 use base::random::SplitMix64;
 use base::time::Span;
+use etcd_wire::hpack;
 
 use super::discarded::DISCARDED_STREAMS_MAX;
 use super::http2::{END_HEADERS, END_STREAM, FRAME_HEAD_BYTES, PREFACE, TRACKED_STREAMS_MAX, kind, put_frame};

@@ -9,7 +9,7 @@ use config::EtcdArgs;
 use datadir::inspect::{self, Totals};
 use datadir::layout;
 use datadir::restore::RestoreError;
-use datadir::restore::etcd::{JUMP_MAX, ReadArgs, RestoreArgs};
+use etcd_format::{JUMP_MAX, ReadArgs, RestoreArgs};
 use raftkv::runtime::ETCD_VERSION;
 use raftkv::{logging, system};
 use serde_json::json;

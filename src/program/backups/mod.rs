@@ -11,8 +11,10 @@ use backup_reader::BackupError;
 use clap::Subcommand;
 use config::IdentityArgs;
 use datadir::restore::past::PastKeys;
-use datadir::restore::{self, NewNode, RestoreError, Source, etcd};
+use datadir::restore::{self, NewNode, RestoreError, Source};
 use datadir::{inspect, recover};
+use etcd_format::{ReadArgs, RestoreArgs};
+use migration_commands::convert::{self, ConvertArgs, Keep};
 use notation::Point;
 use raftkv::runtime::close_epochs;
 use raftkv::system;
@@ -35,7 +37,7 @@ pub(crate) enum SnapshotVerb {
         #[command(flatten)]
         node: IdentityArgs,
         #[command(flatten)]
-        etcd: etcd::RestoreArgs,
+        etcd: RestoreArgs,
         /// Restore the keys as they were at this revision or time of the file's history, such as 14:05
         #[arg(long, value_name = "WHEN")]
         at: Option<Point>,
@@ -46,7 +48,7 @@ pub(crate) enum SnapshotVerb {
     #[command(before_help = CONVERT_EXAMPLES)]
     Convert {
         #[command(flatten)]
-        arguments: etcd::convert::ConvertArgs,
+        arguments: ConvertArgs,
         #[command(flatten)]
         point: ArchivePoint,
     },
@@ -57,7 +59,7 @@ pub(crate) enum SnapshotVerb {
         /// Snapshot file from `snapshot save` or from a node's data directory, or an archive; - = standard input
         file: PathBuf,
         #[command(flatten)]
-        etcd: etcd::ReadArgs,
+        etcd: ReadArgs,
         #[command(flatten)]
         point: ArchivePoint,
     },
@@ -66,7 +68,7 @@ pub(crate) enum SnapshotVerb {
         /// Snapshot file from `snapshot save` or from a node's data directory, or an archive; - = standard input
         file: PathBuf,
         #[command(flatten)]
-        etcd: etcd::ReadArgs,
+        etcd: ReadArgs,
         #[command(flatten)]
         point: ArchivePoint,
         /// A node's settings file; warns if a snapshot of etcd exceeds that node's limits on this machine
@@ -209,8 +211,8 @@ pub(crate) fn run_snapshot(verb: &SnapshotVerb, globals: &cli::Globals) -> ExitC
             restore(file, node, *etcd, at.as_ref(), archive, globals)
         }
         SnapshotVerb::Convert { arguments, point } => with_file(&arguments.file, point, globals, |file| {
-            let arguments = etcd::convert::ConvertArgs { file: file.to_owned(), ..arguments.clone() };
-            match etcd::convert::convert(&arguments, etcd::convert::Keep::Nothing) {
+            let arguments = ConvertArgs { file: file.to_owned(), ..arguments.clone() };
+            match convert::convert(&arguments, Keep::Nothing) {
                 Ok(converted) if as_json => cli::print(&converted.json().to_string()),
                 Ok(converted) => cli::print(&converted.to_string()),
                 Err(error) => cli::refuse(error.code().0, error.code().1, error.to_string(), error.hint(), globals),
@@ -304,7 +306,7 @@ pub(crate) fn open_backup(
 fn restore(
     file: &Path,
     node: &IdentityArgs,
-    etcd: etcd::RestoreArgs,
+    etcd: RestoreArgs,
     at: Option<&Point>,
     options: &cli::ArchiveArgs,
     globals: &cli::Globals,
@@ -316,7 +318,7 @@ fn restore(
     };
     let config::Identity { id, node_dir: data, members, .. } = identity.clone();
     // The data directory's file system has to hold the state anyway.
-    let scratch = restore::owner::first_existing(&data);
+    let scratch = notation::first_existing(&data);
     let replayed = match Replayed::of(file, archives::read_options(options), at, &scratch, archives::notes(globals)) {
         Ok(replayed) => replayed,
         Err(error) => return archives::refuse(&error, globals),

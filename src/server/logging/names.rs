@@ -7,7 +7,7 @@ use crate::limits::LOG_NAME_BYTES_MAX;
 pub(super) const OWN: &str = "raftkv";
 
 /// The starts of module paths that differ from the names of their loggers. The first match counts.
-const LOGGERS: [(&str, &str); 14] = [
+const LOGGERS: [(&str, &str); 15] = [
     ("raftkv::runtime::connections", "raftkv::server"),
     ("raftkv::runtime::lifecycle", "raftkv::server"),
     ("raftkv::runtime::plumbing", "raftkv::server"),
@@ -20,6 +20,7 @@ const LOGGERS: [(&str, &str); 14] = [
     ("raftkv_engine", OWN),
     ("raftkv_front", OWN),
     ("raftkv_kv", "raftkv::kv"),
+    ("raftkv_migration_node", OWN),
     ("raftkv_raft", "raftkv::raft"),
     ("raftkv_storage", OWN),
 ];
@@ -67,6 +68,7 @@ mod tests {
             (module_of::<crate::runtime::Config>(), "raftkv::server::settings"),
             (module_of::<datadir::data_directory::FormerIdentity>(), "raftkv::restore::damaged"),
             (module_of::<datadir::enrol::Flags>(), "raftkv::enrol"),
+            (module_of::<migration_node::takeover::Takeover>(), "raftkv::takeover"),
             (module_of::<storage::wal::Wal>(), "raftkv::wal"),
             (module_of::<kv::Store>(), "raftkv::kv"),
             ("mio::poll", "mio::poll"),

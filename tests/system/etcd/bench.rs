@@ -7,7 +7,7 @@ use std::process::{Command, Output, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use front::etcd::messages::{Event, KeyValue, WatchResponse};
+use etcd_wire::messages::{Event, KeyValue, WatchResponse};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use testkit::wait_for;

@@ -3,7 +3,8 @@
 use std::os::unix::fs::FileExt as _;
 use std::process::Command;
 
-use datadir::restore::etcd::{Hash, read_buckets};
+use etcd_format::bolt::Hash;
+use etcd_format::read_buckets;
 use flate2::read::GzDecoder;
 use serde_json::{Value, json};
 

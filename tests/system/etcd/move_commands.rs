@@ -7,7 +7,7 @@ use std::process::{Command, Output, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use base::disk::Disk;
-use datadir::restore::etcd::{Alarm, Freeze, StoredCluster, read_cluster};
+use etcd_format::{Alarm, Freeze, StoredCluster, read_cluster};
 use serde_json::{Value, json};
 
 use super::real_etcd::{RARE_COMMITS, RealEtcd};

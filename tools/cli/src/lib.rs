@@ -5,7 +5,7 @@
     reason = "a command line has clocks, processes and files"
 )]
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 mod args;
@@ -24,6 +24,7 @@ mod output;
 mod process;
 mod security;
 mod text;
+pub mod toolkit;
 mod transfer;
 mod undo;
 
@@ -41,9 +42,7 @@ pub use args::{ClientCommand, Globals, Output};
 use backup::snapshot;
 pub use backup::snapshot::{SaveArgs, SnapshotCheck, TakeArgs, WholeSnapshot};
 pub use backup::{ArchiveArgs, ReadBackup, ReaderRequest, S3Args};
-pub use cluster::freeze::InPlaceOfEtcd;
-pub use cluster::move_back::{BackupFormats, Converted, HistoryLimit, KeptHistory};
-use cluster::{freeze, log_level, member, move_back, status, verify};
+use cluster::{log_level, member, status, verify};
 pub use connection::etcdctl::{EtcdTarget, EtcdctlArgs};
 pub use connection::socket::socket_if_needed;
 use connection::{profile, turned_away};
@@ -148,22 +147,6 @@ pub fn take_snapshot(arguments: &TakeArgs, globals: &Globals) -> ExitCode {
 pub fn save_snapshot(arguments: &SaveArgs, globals: &Globals, check: fn() -> SnapshotCheck) -> ExitCode {
     let saved = connect(globals).and_then(|mut client| snapshot::save(&mut client, globals, arguments, check));
     saved.unwrap_or_else(|report| turned_away::explain(report, globals).show(globals.output))
-}
-
-/// Runs `move back`.
-pub fn move_back(file: &Path, is_confirmed: bool, formats: BackupFormats, globals: &Globals) -> ExitCode {
-    let moved = connect_to_one(globals)
-        .and_then(|mut client| move_back::run(&mut client, globals, file, is_confirmed, formats));
-    moved.unwrap_or_else(|report| turned_away::explain(report, globals).show(globals.output))
-}
-
-/// Runs `move cancel` for a cluster of raftkv. Returns `None` if the failure to reach etcd is the better answer.
-pub fn cancel_move_back(globals: &Globals, found: InPlaceOfEtcd) -> Option<ExitCode> {
-    let cancelled = match connect_to_one(globals) {
-        Err(_) if found != InPlaceOfEtcd::NotTried => return None,
-        client => client.and_then(|mut client| freeze::cancel(&mut client, globals, found)),
-    };
-    cancelled.unwrap_or_else(|report| Some(report.show(globals.output)))
 }
 
 /// Reports that a command on local files failed without effect, and returns the exit code.
@@ -332,10 +315,6 @@ fn endpoints_of_one_cluster(globals: &Globals) -> Result<Vec<String>, Report> {
 
 fn connect(globals: &Globals) -> Result<Client, Report> {
     client_of(globals, checked_endpoints(globals)?)
-}
-
-fn connect_to_one(globals: &Globals) -> Result<Client, Report> {
-    client_of(globals, endpoints_of_one_cluster(globals)?)
 }
 
 fn client_of(globals: &Globals, endpoints: Vec<String>) -> Result<Client, Report> {

@@ -16,6 +16,7 @@ use std::time::{Duration, Instant};
 
 use mio::Registry;
 use mio::event::Event;
+use protocol::address::check_address;
 use protocol::command::Command;
 use protocol::frame;
 use protocol::reply::{Effect, NodeStatus, Reason, Reply, ReplyBody};
@@ -23,7 +24,7 @@ use protocol::request::{ReadMode, Request, RequestHeader};
 use protocol::{ClusterId, RequestId};
 
 use crate::access::{Access, LOGIN_EXTRA_TIME};
-use crate::address::{check_address, host_of, socket_path};
+use crate::address::{host_of, socket_path};
 use crate::denial::{Denial, Denied};
 use crate::error::{Cause, Error, More};
 use crate::limits::FRAME_BYTES_MAX;

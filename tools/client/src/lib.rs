@@ -56,8 +56,6 @@ mod caller;
 mod client;
 mod clock;
 mod coordination;
-#[doc(hidden)]
-pub mod crypto;
 mod denial;
 mod driver;
 mod environment;
@@ -73,8 +71,6 @@ mod lock;
 pub mod machine;
 mod names;
 mod opened_leases;
-#[doc(hidden)]
-pub mod pem;
 mod pipeline;
 mod queue;
 mod reachability;
@@ -90,7 +86,7 @@ mod users;
 mod watch;
 
 pub use access::Access;
-pub use address::{Address, check_address, check_endpoint, socket_path};
+pub use address::{check_endpoint, socket_path};
 pub use async_client::{
     AsyncClient, AsyncElection, AsyncJob, AsyncLease, AsyncLock, AsyncQueue, AsyncScan, AsyncTransaction, AsyncWatch,
     Draft, Entries, Items, KeyWrite, Leader, Mirror, Registration,
@@ -116,6 +112,7 @@ pub use transport::Transport;
 pub use watch::{Event, Removal, Watch, WatchOptions};
 
 pub use protocol;
+pub use protocol::address::{Address, check_address};
 pub use protocol::command::{Batch, BatchBuilder, Command, Operation};
 pub use protocol::history::{HistoryAction, HistoryStatus};
 pub use protocol::receipt::{MemberTimes, Receipt, Stage};

@@ -3,13 +3,13 @@
 use std::fmt;
 use std::sync::Arc;
 
+use protocol::tls::pem;
+use protocol::tls::{CURVES, provider};
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, ClientConnection, RootCertStore};
 
-use crate::crypto::{CURVES, provider};
 use crate::denial::{Denial, Denied};
-use crate::pem;
 
 /// The TLS settings of a client. A node's certificate must be issued by a trusted CA and name the host that was dialled.
 #[derive(Clone)]

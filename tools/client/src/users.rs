@@ -74,7 +74,7 @@ fn hash(password: &[u8]) -> Result<PasswordHash, Error> {
         return Err(invalid_change(&format!("a password has 1 to {PASSWORD_BYTES_MAX} bytes")));
     }
     let mut salt = [0; 16];
-    let filled = crate::crypto::provider().secure_random.fill(&mut salt);
+    let filled = protocol::tls::provider().secure_random.fill(&mut salt);
     filled.map_err(|_| Error { status: Status::Internal, ..invalid_change("the system's random source failed") })?;
     Ok(PasswordHash::new(password, salt))
 }

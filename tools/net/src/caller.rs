@@ -3,8 +3,8 @@
 use std::io::{self, ErrorKind};
 use std::time::Duration;
 
-use front::etcd::messages::{AuthenticateRequest, AuthenticateResponse, RangeRequest, RangeResponse};
-use front::etcd::messages::{ResponseHeader, StatusResponse};
+use etcd_wire::messages::{AuthenticateRequest, AuthenticateResponse, RangeRequest, RangeResponse};
+use etcd_wire::messages::{ResponseHeader, StatusResponse};
 
 use super::grpc::{Channel, Encoder, Method, Received, Status, path};
 use super::{Endpoints, Input, ProtocolError, Sockets, nanos};

@@ -6,8 +6,8 @@
 
 use std::collections::{HashMap, VecDeque};
 
-use front::etcd::wire::table::Malformed;
-use front::http::hpack::Decoder;
+use etcd_wire::hpack::Decoder;
+use etcd_wire::table::Malformed;
 
 use super::ProtocolError;
 use super::http2::{self, FRAME_BYTES_MAX, Frame, HEAD_BYTES, INITIAL_WINDOW, flag, kind, put_frame, setting};

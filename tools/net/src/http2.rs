@@ -1,6 +1,6 @@
 //! The subset of HTTP/2 (RFC 9113) that gRPC calls need: frames, literal header fields and flow control.
 
-use front::etcd::wire::Sink as _;
+use etcd_wire::protobuf::Sink as _;
 
 /// Size of a frame header.
 pub const HEAD_BYTES: usize = 9;
@@ -170,7 +170,7 @@ mod tests {
         for length in [1, 126, 127, 128, 255, 900] {
             let token = "t".repeat(length);
             let mut last = Vec::new();
-            let mut decoder = front::http::hpack::Decoder::default();
+            let mut decoder = etcd_wire::hpack::Decoder::default();
             decoder.decode(&call_headers("/a/b", Some(&token)), |_, value| last = value.to_vec()).expect("valid");
             assert_eq!(last, token.as_bytes());
         }

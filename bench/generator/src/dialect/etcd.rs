@@ -1,6 +1,6 @@
 //! The etcd protocol: calls of Put and Range, multiplexed on one HTTP/2 connection.
 
-use front::etcd::messages::{PutRequest, RangeRequest, RangeResponse};
+use etcd_wire::messages::{PutRequest, RangeRequest, RangeResponse};
 use net::grpc::{Channel, Method, Received, path};
 
 use super::{Answer, Dialect, Protocol, ProtocolError, Replies, Request, SINGLE_KEY_KINDS};

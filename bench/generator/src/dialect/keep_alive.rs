@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use front::etcd::messages::{LeaseId, LeaseResponse};
+use etcd_wire::messages::{LeaseId, LeaseResponse};
 use net::grpc::{Channel, Method, Status, path};
 use protocol::RequestId;
 use protocol::command::{Command, Leases};

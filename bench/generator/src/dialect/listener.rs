@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use client::Access;
-use front::etcd::messages::{WatchCreateRequest, WatchRequest, WatchResponse};
+use etcd_wire::messages::{WatchCreateRequest, WatchRequest, WatchResponse};
 use net::grpc::{Channel, Method, path};
 use protocol::RequestId;
 use protocol::frame;

@@ -3,8 +3,8 @@
 use std::io::{self, ErrorKind};
 use std::time::Duration;
 
-use front::etcd::messages::{CompactionRequest, DeleteRangeRequest, KeyValue, LeaseGrantRequest};
-use front::etcd::messages::{LeaseId, RangeRequest, RangeResponse, RequestOp, ResponseOp, TxnRequest, TxnResponse};
+use etcd_wire::messages::{CompactionRequest, DeleteRangeRequest, KeyValue, LeaseGrantRequest};
+use etcd_wire::messages::{LeaseId, RangeRequest, RangeResponse, RequestOp, ResponseOp, TxnRequest, TxnResponse};
 use net::grpc::{Status, path};
 use net::{Caller, Endpoints, status_of};
 

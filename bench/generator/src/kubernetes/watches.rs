@@ -3,7 +3,7 @@
 use std::io::{self, ErrorKind};
 use std::time::{Duration, Instant};
 
-use front::etcd::messages::{PutRequest, WatchCreateRequest, WatchRequest, WatchResponse};
+use etcd_wire::messages::{PutRequest, WatchCreateRequest, WatchRequest, WatchResponse};
 use net::Caller;
 use net::grpc::{Status, path, printable};
 

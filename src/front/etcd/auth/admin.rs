@@ -3,6 +3,7 @@
 //! etcd checks the caller first, then the request, and then the state. The calls here keep that order (C-112).
 
 use engine::replica::WriteResult;
+use etcd_wire::messages::HeaderResponse;
 use kv::{Outcome, UsersRefusal};
 use protocol::command::Command;
 use protocol::reply::Reason;
@@ -12,7 +13,6 @@ use protocol::users::{DEFAULT_NAME, is_name};
 use crate::etcd::call::context::{Context, Halt, Operation};
 use crate::etcd::call::reply::Reply;
 use crate::etcd::call::work::Work;
-use crate::etcd::messages::HeaderResponse;
 use crate::etcd::status::Status;
 
 /// The command that a request stands for, or the request's fault.

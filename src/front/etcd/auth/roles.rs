@@ -1,20 +1,17 @@
 //! The calls that list and manage roles.
 
+use etcd_wire::messages::{
+    AuthNameRequest, AuthRoleGetResponse, AuthRoleGrantPermissionRequest, AuthRoleRequest,
+    AuthRoleRevokePermissionRequest, AuthRolesResponse, Permission, PermissionType,
+};
 use protocol::command::Command;
-use protocol::roles::{self, AuthChange, KeyRange};
-use protocol::users::Rights;
+use protocol::roles::{AuthChange, KeyRange};
 
 use super::admin::{check_admin, execute, name};
 use crate::etcd::call::context::{Context, Halt};
 use crate::etcd::call::reply::Reply;
 use crate::etcd::call::work::Work;
-use crate::etcd::messages::{
-    AuthNameRequest, AuthRoleGetResponse, AuthRoleGrantPermissionRequest, AuthRoleRequest,
-    AuthRoleRevokePermissionRequest, AuthRolesResponse, Permission, PermissionType,
-};
 use crate::etcd::status::Status;
-use crate::etcd::wire::table::Choices as _;
-use crate::etcd::wire::{Encode, Sink};
 
 pub fn add(context: &mut Context<'_>, request: &[u8], work: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
     let role = AuthNameRequest::decode(request)?.name;
@@ -83,20 +80,4 @@ pub fn list(context: &mut Context<'_>, _: &[u8], work: &mut Work, reply: &mut Re
 /// Returns the name of a role that may exist.
 fn role_name(role: &[u8]) -> Result<&str, Status> {
     name(role).ok_or(Status::ROLE_NOT_FOUND)
-}
-
-impl PermissionType {
-    pub fn rights(self) -> Rights {
-        roles::Permission::RIGHTS[self as usize]
-    }
-}
-
-impl Encode for roles::Permission {
-    type Message = Permission;
-
-    fn encode(&self, out: &mut impl Sink) {
-        let kind = PermissionType::ALL.iter().find(|kind| kind.rights() == self.rights);
-        let kind = *kind.expect("a permission is read, write or both");
-        Permission::write(out).perm_type(kind).key(&self.keys.key).range_end(&self.keys.end);
-    }
 }

@@ -1,6 +1,10 @@
 //! The calls that list and manage users. Their passwords are hashed with bcrypt, so that etcd can take them back.
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
+use etcd_wire::messages::{
+    AuthNameRequest, AuthRolesResponse, AuthUserAddRequest, AuthUserChangePasswordRequest, AuthUserGrantRoleRequest,
+    AuthUserListResponse, AuthUserRevokeRoleRequest, UserAddOptions,
+};
 use protocol::UserId;
 use protocol::command::Command;
 use protocol::password::{BCRYPT_PASSWORD_BYTES_MAX, PasswordHash};
@@ -13,10 +17,6 @@ use crate::NewPassword;
 use crate::etcd::call::context::{Context, Halt, Operation};
 use crate::etcd::call::reply::Reply;
 use crate::etcd::call::work::{Task, Work};
-use crate::etcd::messages::{
-    AuthNameRequest, AuthRolesResponse, AuthUserAddRequest, AuthUserChangePasswordRequest, AuthUserGrantRoleRequest,
-    AuthUserListResponse, AuthUserRevokeRoleRequest, UserAddOptions,
-};
 use crate::etcd::status::Status;
 
 /// The password that a request sets.

@@ -5,10 +5,10 @@ use base::account::{LIGHT_BYTES, Share, Shortage};
 
 use super::context::{Context, Halt};
 use super::reply::Reply;
+use crate::etcd::json::encoder::{Encoder, Output};
 use crate::etcd::limits::VISITS_PER_STEP;
 use crate::etcd::methods::Method;
 use crate::etcd::status::Status;
-use crate::etcd::wire::json::encoder::{Encoder, Output};
 
 /// The encoder passes this many fields in the time of a visit to a key.
 const FIELDS_PER_VISIT: usize = 8;

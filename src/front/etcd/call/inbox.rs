@@ -1,9 +1,9 @@
 //! The request messages of one call.
 
+use crate::etcd::json;
 use crate::etcd::limits::{MESSAGE_BYTES_MAX, STREAMED_BYTES_MAX};
 use crate::etcd::methods::{Method, Shape};
 use crate::etcd::status::{Code, Status};
-use crate::etcd::wire::json;
 use crate::http::INITIAL_WINDOW;
 
 /// A gRPC message begins with a flag for compression and its length.

@@ -16,6 +16,7 @@ use base::account::{PREPAID_BYTES, Reservation, Share};
 use base::time::Time;
 use engine::service::Identity;
 use engine::slow::{Ending, Timer};
+use etcd_wire::protobuf::{Fields, Value};
 use protocol::Index;
 
 use self::charges::Charges;
@@ -26,9 +27,9 @@ use self::inbox::{Inbox, PREFIX_BYTES};
 use self::reply::Reply;
 use self::work::{Task, Work};
 use crate::RequestKind;
+use crate::etcd::json;
 use crate::etcd::methods::{Method, Shape};
 use crate::etcd::status::{Code, Status};
-use crate::etcd::wire::{Fields, Value, json};
 use crate::etcd::{metrics, pages};
 use crate::http::{ErrorCode, Head, StreamId, Transport};
 use crate::pace::Pace;

@@ -8,9 +8,9 @@ use std::collections::VecDeque;
 use protocol::Index;
 
 use super::context::{Context, Halt};
+use crate::etcd::json;
 use crate::etcd::kv::listing::Listing;
 use crate::etcd::watch::events::Events;
-use crate::etcd::wire::json;
 
 /// The largest buffer that is kept for the next reply.
 const KEPT_BYTES: usize = 8 * 1024;

@@ -2,6 +2,7 @@
 
 use base::time::Time;
 use engine::service::Response;
+use etcd_wire::messages::ServingStatus;
 use protocol::Index;
 use protocol::password::PasswordHash;
 
@@ -13,7 +14,6 @@ use crate::etcd::election::{self, Waiter};
 use crate::etcd::kv::listing::Listing;
 use crate::etcd::kv::outcome::Tree;
 use crate::etcd::lease::keep_alive::Renewals;
-use crate::etcd::messages::ServingStatus;
 use crate::etcd::watch::Watches;
 use crate::http::StreamId;
 

@@ -7,6 +7,10 @@ pub mod observer;
 pub mod search;
 
 use engine::service::{Refusal, Response};
+use etcd_wire::messages::{
+    CampaignRequest, CampaignResponse, HeaderResponse, LeaderKey, LeaderRequest, LeaderResponse, LockRequest,
+    LockResponse, ProclaimRequest, ResignRequest, UnlockRequest,
+};
 use kv::Found;
 use protocol::command::{Command, Operation as Change};
 use protocol::reply::Reason;
@@ -22,10 +26,6 @@ use super::kv::listing::{Listed, Listing};
 use super::kv::transaction::{check_sizes, run};
 use super::lease;
 use super::limits::DEFAULT_LEASE_SECONDS;
-use super::messages::{
-    CampaignRequest, CampaignResponse, HeaderResponse, LeaderKey, LeaderRequest, LeaderResponse, LockRequest,
-    LockResponse, ProclaimRequest, ResignRequest, UnlockRequest,
-};
 use super::status::Status;
 
 /// The number of a call's one watch.

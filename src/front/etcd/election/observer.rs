@@ -7,6 +7,7 @@
 use std::sync::Arc;
 
 use engine::service::{Refusal, Response};
+use etcd_wire::messages::LeaderRequest;
 use kv::{Cursor, Found};
 use protocol::Index;
 
@@ -16,7 +17,6 @@ use crate::etcd::call::context::{Context, Halt};
 use crate::etcd::call::reply::Reply;
 use crate::etcd::call::work::{Task, Work};
 use crate::etcd::kv::keys::{KeyRange, Span, StoredKey};
-use crate::etcd::messages::LeaderRequest;
 use crate::etcd::status::Status;
 use crate::etcd::watch::backlog::Backlog;
 use crate::etcd::watch::events::{Events, Filter};

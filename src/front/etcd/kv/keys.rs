@@ -3,10 +3,9 @@
 use std::borrow::Cow;
 
 use engine::service::Keys;
+use etcd_wire::messages::KeyValue;
+use etcd_wire::protobuf::{Encode, Sink};
 use kv::Found;
-
-use crate::etcd::messages::KeyValue;
-use crate::etcd::wire::{Encode, Sink};
 
 /// A key with one of its versions.
 #[derive(Clone, Copy)]

@@ -1,6 +1,11 @@
 //! The keys of a range at a fixed moment, filtered, sorted and limited as a `RangeRequest` says. All work is done in bounded steps.
 
 use base::account::Shortage;
+use etcd_wire::messages::{
+    DeleteRangeResponse, KeyValue, LeaderResponse, PutResponse, RangeRequest, RangeResponse, SortOrder, SortTarget,
+};
+use etcd_wire::protobuf::{Encode, Sink};
+use etcd_wire::table::View;
 use kv::{Found, History, upper_bound};
 use protocol::Index;
 
@@ -9,13 +14,9 @@ use super::keys::{KeyRange, Span, StoredKey};
 use super::past_revision;
 use super::sorted::{Ranked, Sorted};
 use crate::etcd::call::context::{Context, Halt};
+use crate::etcd::json;
 use crate::etcd::limits::VISITS_PER_STEP;
-use crate::etcd::messages::{
-    DeleteRangeResponse, KeyValue, LeaderResponse, PutResponse, RangeRequest, RangeResponse, SortOrder, SortTarget,
-};
 use crate::etcd::status::Status;
-use crate::etcd::wire::table::View;
-use crate::etcd::wire::{Encode, Sink, json};
 
 /// A sort claims its memory in steps of this size, and needs no claim below it.
 const CLAIM_STEP_BYTES: usize = 16 * 1024;

@@ -11,6 +11,8 @@ mod tree_size;
 use base::account::{PREPAID_BYTES, Share};
 use engine::replica::WriteResult;
 use engine::service::is_overdue;
+use etcd_wire::messages::{CompactionRequest, HeaderResponse, RangeRequest, RangeResponse, RangeStreamResponse};
+use etcd_wire::table::Begin;
 use kv::{Found, Outcome, Refusal};
 use protocol::Index;
 use protocol::command::Command;
@@ -23,9 +25,7 @@ use crate::etcd::call::context::{Context, Halt, Operation};
 use crate::etcd::call::reply::{List, Reply};
 use crate::etcd::call::work::{Task, Work};
 use crate::etcd::cluster::Header;
-use crate::etcd::messages::{CompactionRequest, HeaderResponse, RangeRequest, RangeResponse, RangeStreamResponse};
 use crate::etcd::status::{Code, Status};
-use crate::etcd::wire::table::Begin;
 
 pub fn range(context: &mut Context<'_>, request: &[u8], work: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
     let request = admit(context, request, work)?;

@@ -5,6 +5,9 @@
 
 use std::sync::Arc;
 
+use etcd_wire::messages::{DeleteRangeResponse, PutResponse, RangeResponse, ResponseOp, TxnResponse};
+use etcd_wire::protobuf::Sink;
+use etcd_wire::table::Begin;
 use protocol::Index;
 use protocol::transaction::{Results, StepResult};
 
@@ -16,10 +19,7 @@ use super::tree_size::largest_tree;
 use crate::etcd::call::context::{Context, Executed, Halt};
 use crate::etcd::call::reply::{List, Reply};
 use crate::etcd::cluster::Header;
-use crate::etcd::messages::{DeleteRangeResponse, PutResponse, RangeResponse, ResponseOp, TxnResponse};
 use crate::etcd::status::Status;
-use crate::etcd::wire::Sink;
-use crate::etcd::wire::table::Begin;
 
 /// A node with its place in a vector that grows by doubling, and its fields in the reply.
 pub const NODE_BYTES: usize = 2 * size_of::<Node>() + 128;

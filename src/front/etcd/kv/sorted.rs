@@ -8,10 +8,11 @@ use std::collections::binary_heap::PeekMut;
 use std::collections::{BinaryHeap, VecDeque};
 use std::ops::{Deref, Range};
 
+use etcd_wire::messages::{KeyValue, SortTarget};
+use etcd_wire::protobuf::{Encode, Sink};
+
 use super::keys::StoredKey;
 use super::listing::Order;
-use crate::etcd::messages::{KeyValue, SortTarget};
-use crate::etcd::wire::{Encode, Sink};
 
 /// The memory of a key beside its bytes: its place in a vector with an eighth to spare, and the allocator's header.
 const RANKED_BYTES: usize = size_of::<Ranked<Box<[u8]>>>() / 8 * 9 + 23;

@@ -7,6 +7,10 @@ use base::account::{PREPAID_BYTES, Share};
 use base::limits::{KEY_BYTES_MAX, LARGE_COMMAND_BYTES_MAX};
 use engine::replica::WriteResult;
 use engine::service::{Query, Route, SizeLimits};
+use etcd_wire::messages::{
+    self, Compare, CompareResult, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest,
+};
+use etcd_wire::table::Elements;
 use protocol::Index;
 use protocol::command::{Command, Operation as Change};
 use protocol::reply::Reason;
@@ -23,11 +27,7 @@ use crate::etcd::call::context::{Context, Executed, Halt, Operation};
 use crate::etcd::call::reply::Reply;
 use crate::etcd::call::work::{Task, Work};
 use crate::etcd::limits::{PIECE_BYTES, WRITE_BYTES_MAX};
-use crate::etcd::messages::{
-    self, Compare, CompareResult, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest,
-};
 use crate::etcd::status::Status;
-use crate::etcd::wire::table::Elements;
 
 /// A longer command must be a large transaction.
 const USUAL_COMMAND_BYTES_MAX: usize = WRITE_BYTES_MAX + KEY_BYTES_MAX;

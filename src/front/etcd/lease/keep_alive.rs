@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use base::account::{Ledger, Share};
 use base::time::Time;
 use engine::service::{RenewalStream, Response};
+use etcd_wire::messages::{LeaseId, LeaseResponse};
 use kv::NamedLeaseQuery;
 use protocol::forward::ForwardResult;
 use protocol::reply::{OpenLease, Reason};
@@ -14,7 +15,6 @@ use protocol::transaction::StepResult;
 use crate::etcd::call::context::{Context, Halt, Operation};
 use crate::etcd::call::reply::Reply;
 use crate::etcd::limits::RENEWALS_PER_STREAM_MAX;
-use crate::etcd::messages::{LeaseId, LeaseResponse};
 use crate::etcd::status::Status;
 
 /// The capacity that the queues of an idle stream keep.

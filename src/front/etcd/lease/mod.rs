@@ -6,6 +6,11 @@ use base::account::Shortage;
 use base::limits::KEY_BYTES_MAX;
 use engine::replica::WriteResult;
 use engine::service::Route;
+use etcd_wire::messages::{
+    HeaderResponse, LeaseGrantRequest, LeaseId, LeaseLeasesResponse, LeaseResponse, LeaseTimeToLiveRequest,
+    LeaseTimeToLiveResponse,
+};
+use etcd_wire::protobuf::{Encode, Sink};
 use kv::limits::{LEASES_PER_PAGE, NAMED_LEASE_MS_MAX};
 use kv::{NamedLeaseQuery, Outcome};
 use protocol::command::Command;
@@ -17,12 +22,7 @@ use crate::etcd::call::context::{Context, Halt, Operation};
 use crate::etcd::call::reply::Reply;
 use crate::etcd::call::work::{Task, Work};
 use crate::etcd::kv::keys::KeyRange;
-use crate::etcd::messages::{
-    HeaderResponse, LeaseGrantRequest, LeaseId, LeaseLeasesResponse, LeaseResponse, LeaseTimeToLiveRequest,
-    LeaseTimeToLiveResponse,
-};
 use crate::etcd::status::Status;
-use crate::etcd::wire::{Encode, Sink};
 
 /// The memory of a lease in the list of all leases: its name, and its part of the reply.
 const LISTED_BYTES: usize = 24;

@@ -4,6 +4,7 @@ use base::time::{Span, Time};
 use engine::limits::SNAPSHOT_CHUNK_BYTES_MAX;
 use engine::node::download::{BackupPart, WantedPart};
 use engine::service::Call;
+use etcd_wire::messages::SnapshotResponse;
 use kv::Users;
 use protocol::reply::{Reason, Role};
 
@@ -12,7 +13,6 @@ use crate::etcd::call::context::{Context, Halt, Operation};
 use crate::etcd::call::reply::Reply;
 use crate::etcd::call::work::{Task, Work};
 use crate::etcd::limits::SNAPSHOT_WAIT_MS;
-use crate::etcd::messages::SnapshotResponse;
 use crate::etcd::status::{Code, Status};
 
 /// The state of a Snapshot call.

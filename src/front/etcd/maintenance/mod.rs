@@ -4,6 +4,10 @@ pub mod backup;
 
 use engine::replica::NotLed;
 use engine::service::ranges::walk;
+use etcd_wire::messages::{
+    AlarmAction, AlarmMember, AlarmRequest, AlarmResponse, AlarmType, HashKvRequest, HashKvResponse, HeaderResponse,
+    MoveLeaderRequest, StatusResponse,
+};
 use health::Kind;
 
 use crate::etcd::call::context::{Context, Halt, Operation};
@@ -11,10 +15,6 @@ use crate::etcd::call::reply::Reply;
 use crate::etcd::call::work::{Task, Work};
 use crate::etcd::cluster::{check_has_id, is_listed_as_learner, member_id, node_of};
 use crate::etcd::kv::{past_revision, readable};
-use crate::etcd::messages::{
-    AlarmAction, AlarmMember, AlarmRequest, AlarmResponse, AlarmType, HashKvRequest, HashKvResponse, HeaderResponse,
-    MoveLeaderRequest, StatusResponse,
-};
 use crate::etcd::status::{Code, Status};
 
 /// The version of etcd whose API is served. Clients decide by it which features they use.

@@ -2,15 +2,15 @@
 
 use std::sync::Arc;
 
+use etcd_wire::messages::{self, EventType, KeyValue, WatchResponse};
+use etcd_wire::protobuf::{Encode, Sink};
 use kv::{Cursor, History, LoggedChange, Window};
 use protocol::Index;
 
 use crate::etcd::call::context::{Context, Halt};
 use crate::etcd::kv::keys::{Span, StoredKey};
 use crate::etcd::limits::{LIVE_VISITS_MAX, VISITS_PER_STEP, WRITE_BYTES_MAX};
-use crate::etcd::messages::{self, EventType, KeyValue, WatchResponse};
 use crate::etcd::status::Status;
-use crate::etcd::wire::{Encode, Sink};
 
 /// The most that the events of a fragment may take. Clients use etcd's limit for a request as their own limit, and the
 /// reply has a header too.

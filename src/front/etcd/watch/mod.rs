@@ -12,6 +12,7 @@ use std::sync::Arc;
 use base::time::{Span, Time};
 use engine::limits::FAR_BEHIND_REVISIONS;
 use engine::service::{Refusal, Response};
+use etcd_wire::messages::{self, WatchCancelRequest, WatchCreateRequest, WatchRequest, WatchResponse};
 use kv::Cursor;
 use protocol::Index;
 use protocol::reply::Reason;
@@ -21,7 +22,6 @@ use self::events::{Events, Filter};
 use crate::etcd::call::context::{Context, Halt, tag};
 use crate::etcd::call::reply::{List, Reply};
 use crate::etcd::kv::keys::KeyRange;
-use crate::etcd::messages::{self, WatchCancelRequest, WatchCreateRequest, WatchRequest, WatchResponse};
 use crate::etcd::status::{Code, Status};
 use crate::limits::SWEEP_MS;
 

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::{fmt, io};
 
-use client::Address;
+use protocol::address::Address;
 use rustls::client::{ResolvesClientCert, Resumption};
 use rustls::crypto::CryptoProvider;
 use rustls::crypto::ring::kx_group;

@@ -40,11 +40,11 @@ impl PemFile {
 
     /// Returns all sections of one type, and fails if there is none. `what` names the type in error messages.
     pub fn sections<T: PemObject>(&self, what: &str) -> Result<Vec<T>, FileError> {
-        client::pem::sections(&self.bytes, what).map_err(|why| self.error(why))
+        protocol::tls::pem::sections(&self.bytes, what).map_err(|why| self.error(why))
     }
 
     pub fn private_key(&self) -> Result<PrivateKeyDer<'static>, FileError> {
-        client::pem::private_key(&self.bytes).map_err(|why| self.error(why))
+        protocol::tls::pem::private_key(&self.bytes).map_err(|why| self.error(why))
     }
 
     /// Returns the contents if they are one object in DER, which begins with a long sequence.

@@ -17,7 +17,7 @@ use super::{AllowedNames, NodeRule, certificate, signature};
 /// The cryptographic algorithms of all ports (C-56). Nodes prefer AES-128-GCM, which is the cheapest.
 pub static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
     let kx_groups = vec![kx_group::X25519, kx_group::SECP256R1];
-    let mut provider = CryptoProvider { kx_groups, ..client::crypto::provider() };
+    let mut provider = CryptoProvider { kx_groups, ..protocol::tls::provider() };
     provider.cipher_suites.sort_by_key(|suite| *suite != cipher_suite::TLS13_AES_128_GCM_SHA256);
     Arc::new(provider)
 });

@@ -13,9 +13,9 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use client::Address;
 use crossbeam_channel::{Receiver, bounded, select};
 use log::{info, warn};
+use protocol::address::Address;
 
 use crate::limits;
 use crate::net::bound::Bound;

@@ -2,9 +2,9 @@
 //!
 //! The client's address is no part of that, because a proxy or a forwarded port makes every client come from loopback.
 
-use client::Address;
 use diagnostics::Query;
 use front::http::is_allowed_host;
+use protocol::address::Address;
 
 use crate::net::http::Request;
 use crate::runtime::shared::process::Process;

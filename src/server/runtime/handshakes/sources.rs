@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex};
 
 use base::mailbox::Parking;
 use base::time::{Span, Time};
-use client::Address;
+use protocol::address::Address;
 
 use crate::limits::tls::{SOURCE_ANSWER_MS, SOURCE_LOOKUPS_MAX};
 use crate::logging::lock;

@@ -1,9 +1,9 @@
 //! The server's part in taking over from etcd: it converts at startup, and retires etcd's files when the cluster forms.
 
 use base::exit::StartError;
-use datadir::restore::etcd::NodeLimits;
-use datadir::takeover::{self, Takeover};
+use etcd_format::NodeLimits;
 use log::info;
+use migration_node::takeover::{self, Takeover};
 
 use crate::runtime::shared::settings::Config;
 use crate::{logging, system};

@@ -1,7 +1,6 @@
 //! Combines what the threads publish into the node's status, its findings, the answers to probes, and the metrics.
 //! The threads that serve these call the reporter, which has no thread of its own and never waits for one.
 
-mod etcd_copy;
 mod etcd_metrics;
 mod metrics;
 mod metrics_table;
@@ -10,10 +9,10 @@ use std::sync::Arc;
 
 use base::time::Time;
 use health::{Finding, Kind, Probe, Vitals};
+use migration_node::etcd_copy::EtcdCopy;
 use protocol::reply::NodeStatus;
 use protocol::{EntryId, Index};
 
-use self::etcd_copy::EtcdCopy;
 use crate::background::Task;
 use crate::net::tls::FileError;
 use crate::runtime::shared::process::Process;
@@ -35,7 +34,8 @@ pub(super) struct FoundLog {
 
 impl Reporter {
     pub(super) fn new(process: Arc<Process>, witness: Arc<WitnessThreads>, found_log: FoundLog) -> Reporter {
-        Reporter { etcd_copy: EtcdCopy::new(&process.config), process, witness, found_log }
+        let etcd_copy = EtcdCopy::new(process.config.etcd.as_ref().map(|member| member.data_dir.as_path()));
+        Reporter { process, witness, found_log, etcd_copy }
     }
 
     /// The page `/metrics`.

@@ -5,7 +5,7 @@ use std::net::{SocketAddr, ToSocketAddrs as _};
 use std::sync::mpsc;
 use std::time::Duration;
 
-use client::Address;
+use protocol::address::Address;
 
 use crate::limits;
 use crate::net::listen::is_outside;

@@ -3,9 +3,9 @@
 use std::net::IpAddr;
 use std::path::PathBuf;
 
-use client::Address;
 use datadir::enrol::Flags;
-use datadir::takeover::FormerMember;
+use migration_node::takeover::FormerMember;
+use protocol::address::Address;
 use protocol::configuration::Configuration;
 use protocol::roster::{self, Description};
 

@@ -6,7 +6,6 @@ pub(super) mod certificates;
 pub(super) mod client_limits;
 pub(super) mod etcd_member;
 pub(super) mod events;
-pub(super) mod freeze;
 pub(super) mod gauges;
 pub(super) mod live;
 pub(super) mod log_rate;

@@ -12,6 +12,7 @@ use base::time::Time;
 use datadir::data_directory::DataDirectory;
 use engine::replica::{Published, Stop};
 use front::{Protocol, etcd, redis};
+use migration_node::freeze::StoredFreeze;
 use protocol::members::Members;
 use protocol::reply::Build;
 
@@ -19,7 +20,6 @@ use super::addresses::Addresses;
 use super::certificates::Certificates;
 use super::client_limits::{Limit, ReachedLimits};
 use super::events::Events;
-use super::freeze::StoredFreeze;
 use super::gauges::Gauges;
 use super::live::Live;
 use super::log_rate::LogRate;

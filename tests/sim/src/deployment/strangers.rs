@@ -9,9 +9,9 @@ use std::path::Path;
 use base::time::{Span, Time};
 use datadir::enrol::Flags;
 use datadir::recover;
-use datadir::restore::etcd::RestoreArgs;
 use datadir::restore::{self, NewNode, Source};
 use engine::node::enrolment;
+use etcd_format::RestoreArgs;
 use protocol::configuration::Configuration;
 
 use super::deployer::Step;

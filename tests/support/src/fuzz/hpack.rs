@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use front::http::hpack::Decoder;
+use etcd_wire::hpack::Decoder;
 
 use super::Input;
 

@@ -1,8 +1,8 @@
 //! Generates a request for each method of the etcd port, from the server's table of messages.
 
+use etcd_wire::table::{Field, Kind, Schema};
 use front::etcd::Route;
 use front::etcd::limits::OPERATIONS_MAX;
-use front::etcd::wire::table::{Field, Kind, Schema};
 use support::grpc::Message;
 
 use super::draw::Draw;
@@ -19,7 +19,7 @@ pub fn over_http(route: &Route, request: &Message) -> Vec<u8> {
         return format!("GET {} HTTP/1.1\r\nhost: localhost\r\n\r\n", route.grpc).into_bytes();
     }
     let mut body = Vec::new();
-    front::etcd::wire::json::encode(&request.0, route.request, &mut body);
+    front::etcd::json::encode(&request.0, route.request, &mut body);
     let head =
         format!("POST /v3/{} HTTP/1.1\r\nhost: localhost\r\ncontent-length: {}\r\n\r\n", route.gateway, body.len());
     [head.as_bytes(), &body].concat()

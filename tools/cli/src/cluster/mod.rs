@@ -1,9 +1,7 @@
 //! The commands that show and change the nodes of a cluster.
 
-pub(crate) mod freeze;
 pub(crate) mod log_level;
 pub(crate) mod member;
-pub(crate) mod move_back;
 pub(crate) mod status;
 pub(crate) mod verify;
 pub(crate) mod witness;

@@ -20,7 +20,7 @@ const HINT: &str = "a node does that when its clients have used up their memory 
     the same if no node runs behind it";
 
 /// Completes the report of a failed command with what is known about its endpoints.
-pub(crate) fn explain(report: Report, globals: &Globals) -> Report {
+pub fn explain(report: Report, globals: &Globals) -> Report {
     let is_unanswered = matches!(report.name.as_str(), "UNREACHABLE" | "CONNECTION_LOST");
     let may_be_turned_away = is_unanswered && report.effect == Effect::None;
     let endpoints = if may_be_turned_away { crate::endpoints(globals) } else { Vec::new() };

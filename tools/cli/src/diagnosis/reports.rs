@@ -13,14 +13,14 @@ use crate::output::report::Report;
 use crate::text;
 
 /// The node that a command asks. That node asks the others if a report is about the whole cluster.
-pub(crate) struct Source<'c> {
-    pub(crate) client: &'c mut Client,
-    pub(crate) address: String,
+pub struct Source<'c> {
+    pub client: &'c mut Client,
+    pub address: String,
 }
 
 impl<'c> Source<'c> {
     /// Chooses the only endpoint, or else the node with the newest state. Among equals it prefers a follower, which has less work.
-    pub(crate) fn choose(client: &'c mut Client, globals: &Globals) -> Result<Source<'c>, Report> {
+    pub fn choose(client: &'c mut Client, globals: &Globals) -> Result<Source<'c>, Report> {
         if let [only] = globals.given_endpoints().as_slice() {
             return Ok(Source { client, address: only.clone() });
         }
@@ -30,7 +30,7 @@ impl<'c> Source<'c> {
         Ok(Source { client, address: best.expect("some node has answered").1.clone() })
     }
 
-    pub(crate) fn ask<T: FromJson>(&mut self, query: &Query) -> Result<T, Report> {
+    pub fn ask<T: FromJson>(&mut self, query: &Query) -> Result<T, Report> {
         let answer = self.client.diagnostics(&self.address, &query.to_string());
         let json = answer.map_err(|error| Report::of(&error, "report"))?;
         let unreadable = |error| format!("the report of the node at {} cannot be read: {error}", self.address);

@@ -82,7 +82,7 @@ pub(crate) fn applied(text: &str) -> Result<(), Report> {
 }
 
 /// Ends a command whose write was applied: prints `text`, or `object` with `-o json`, and returns the exit code.
-pub(crate) fn done(globals: &Globals, text: &str, object: &Value) -> Result<ExitCode, Report> {
+pub fn done(globals: &Globals, text: &str, object: &Value) -> Result<ExitCode, Report> {
     applied(&chosen(globals, text, object))?;
     Ok(ExitCode::from(exit_code::DONE))
 }

@@ -18,19 +18,19 @@ const HINT_NO_CLUSTER: &str =
 
 /// An error, ready to be printed.
 #[derive(Debug)]
-pub(crate) struct Report {
+pub struct Report {
     /// A short name for scripts.
-    pub(crate) name: String,
-    pub(crate) exit: u8,
-    pub(crate) effect: Effect,
-    pub(crate) what: String,
-    pub(crate) hint: String,
-    pub(crate) leader: Option<String>,
+    pub name: String,
+    pub exit: u8,
+    pub effect: Effect,
+    pub what: String,
+    pub hint: String,
+    pub leader: Option<String>,
 }
 
 impl Report {
     /// Reports a failure that had no effect.
-    pub(crate) fn new(name: &str, exit: u8, what: impl Into<String>, hint: &str) -> Self {
+    pub fn new(name: &str, exit: u8, what: impl Into<String>, hint: &str) -> Self {
         Self {
             name: name.to_owned(),
             exit,
@@ -42,13 +42,13 @@ impl Report {
     }
 
     /// Reports an invalid command line.
-    pub(crate) fn usage(what: impl Into<String>) -> Self {
+    pub fn usage(what: impl Into<String>) -> Self {
         let hint = "`raftkv --help` shows the commands, `raftkv COMMAND --help` shows a command's arguments";
         Self::new("USAGE", exit_code::USAGE, what, hint)
     }
 
     /// Reports a failure on this machine.
-    pub(crate) fn local(what: impl Into<String>, effect: Effect) -> Self {
+    pub fn local(what: impl Into<String>, effect: Effect) -> Self {
         let hint = match effect {
             Effect::None => "the error is on this machine, not in the cluster: fix the cause and try again",
             Effect::Applied | Effect::Unknown => {
@@ -68,7 +68,7 @@ impl Report {
         Self { hint, ..Self::local(what, Effect::Applied) }
     }
 
-    pub(crate) fn with_hint(self, hint: &str) -> Self {
+    pub fn with_hint(self, hint: &str) -> Self {
         Self { hint: hint.to_owned(), ..self }
     }
 
@@ -155,7 +155,7 @@ impl Report {
     }
 
     /// Prints the error to standard error and returns the exit code.
-    pub(crate) fn show(&self, output: Output) -> ExitCode {
+    pub fn show(&self, output: Output) -> ExitCode {
         let text = match output {
             Output::Text => match rustix::termios::tcgetwinsize(std::io::stderr()).map(|size| size.ws_col) {
                 Ok(columns @ 1..) => self.wrapped(columns.into()),

@@ -121,7 +121,7 @@ impl Signals {
 
 /// Runs `clean_up` when a stop signal arrives, then lets the signal terminate the process. Make the first call before
 /// spawning threads.
-pub(crate) fn before_stop(clean_up: impl FnOnce() + Send + 'static) {
+pub fn before_stop(clean_up: impl FnOnce() + Send + 'static) {
     // Only one thread receives a signal, so one thread runs them all.
     static CLEAN_UPS: Mutex<Vec<Box<dyn FnOnce() + Send>>> = Mutex::new(Vec::new());
     let mut clean_ups = CLEAN_UPS.lock().unwrap_or_else(PoisonError::into_inner);

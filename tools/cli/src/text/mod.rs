@@ -178,7 +178,7 @@ fn unbroken_parts(line: &str, width: usize) -> Vec<String> {
 }
 
 /// Escapes control characters and direction marks, so that the text cannot control a terminal or forge a line.
-pub(crate) fn printable(text: &str) -> String {
+pub fn printable(text: &str) -> String {
     let mut printable = String::with_capacity(text.len());
     for letter in text.chars() {
         match is_unprintable(letter) {

@@ -1,7 +1,7 @@
 //! The watches of the API servers, and the check that each delivers every write once, in order and with the value
 //! before.
 
-use front::etcd::messages::{Event, EventType, KeyValue, WatchCreateRequest, WatchRequest, WatchResponse};
+use etcd_wire::messages::{Event, EventType, KeyValue, WatchCreateRequest, WatchRequest, WatchResponse};
 use net::grpc::{Status, printable};
 
 use super::tally::Tally;

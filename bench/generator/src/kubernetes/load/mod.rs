@@ -17,7 +17,7 @@ mod upkeep;
 use std::io;
 use std::time::Duration;
 
-use front::etcd::messages::TxnRequest;
+use etcd_wire::messages::TxnRequest;
 use net::Caller;
 use net::grpc::{Method, path};
 use net::nanos;

@@ -1,6 +1,6 @@
 //! The state of the API servers, and how replies and events change it. Nothing here sends a request.
 
-use front::etcd::messages::{KeyValue, RangeResponse, ResponseOp, TxnResponse};
+use etcd_wire::messages::{KeyValue, RangeResponse, ResponseOp, TxnResponse};
 use net::Caller;
 use net::grpc::{Received, Status};
 

@@ -1,6 +1,6 @@
 //! The requests of the API servers other than writes: watches, counts, leases, compactions and logins.
 
-use front::etcd::messages::{CompactionRequest, LeaseId, RangeRequest};
+use etcd_wire::messages::{CompactionRequest, LeaseId, RangeRequest};
 use net::grpc::{Method, path};
 use net::{Caller, nanos};
 

@@ -3,10 +3,10 @@
 use base::limits;
 use base::metrics::Counter;
 use base::time::Time;
-use client::Address;
 use engine::node::links::{Answered, Stage, Target};
 use engine::replica::Replica;
 use log::debug;
+use protocol::address::Address;
 use protocol::format::{Hello, HelloReply, Purpose, Refusal};
 use protocol::{Frame, frame};
 

@@ -15,8 +15,9 @@ use crate::args::Globals;
 use crate::output;
 use crate::output::report::Report;
 
+pub(crate) use save::save;
+pub use save::save_quietly;
 pub use save::{SaveArgs, SnapshotCheck, WholeSnapshot};
-pub(crate) use save::{save, save_quietly};
 
 #[derive(clap::Args, Clone, Debug)]
 pub struct TakeArgs {

@@ -141,7 +141,7 @@ pub(crate) fn save(
 }
 
 /// Saves every write that was acknowledged before this call, and prints nothing. Returns the backup's last index.
-pub(crate) fn save_quietly(
+pub fn save_quietly(
     client: &mut Client,
     globals: &Globals,
     path: &Path,

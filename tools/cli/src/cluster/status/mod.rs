@@ -1,11 +1,12 @@
 //! `raftkv status`: shows any problems, followed by a table of all nodes.
 
-pub(super) mod relay;
+pub(crate) mod relay;
 pub(crate) mod repeat;
 mod view;
 
 pub(crate) use health::Node as Row;
-pub(crate) use view::{uptime as span, waiting_log};
+pub use view::uptime as span;
+pub(crate) use view::waiting_log;
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;

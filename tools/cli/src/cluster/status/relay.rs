@@ -34,7 +34,7 @@ fn ask(client: &mut Client, reports: &[NodeReport]) -> Option<Vec<(String, NodeS
     Some(Statuses::from_json(&json).ok()?.replies.iter().filter_map(decode).filter_map(with_address).collect())
 }
 
-pub(crate) fn decode(Text(bytes): &Text) -> Option<NodeStatus> {
+pub fn decode(Text(bytes): &Text) -> Option<NodeStatus> {
     let (frame, _) = frame::split(bytes, bytes.len()).ok()??;
     match Reply::decode(&frame).ok()?.body {
         ReplyBody::Status(status) => Some(*status),

@@ -134,7 +134,7 @@ fn short(number: u64) -> String {
     format!("{:.2}{unit}", number as f64 / size)
 }
 
-pub(crate) fn uptime(ms: u64) -> String {
+pub fn uptime(ms: u64) -> String {
     match ms / 1000 {
         seconds if seconds < 60 => format!("{}.{} s", seconds, ms % 1000 / 100),
         seconds if seconds < 3600 => format!("{} m {} s", seconds / 60, seconds % 60),
