@@ -21,7 +21,7 @@ pub enum Caution {
     /// A sole member has no current safety copy (C-201).
     NoSafetyCopy,
     /// A start on a full disk may fail (C-41a).
-    NoStandbys,
+    NoRestartFiles,
 }
 
 static RAISED: Mutex<BTreeMap<Caution, String>> = Mutex::new(BTreeMap::new());

@@ -22,14 +22,14 @@ mod memory;
 mod pages;
 mod real;
 mod reserve;
-mod standby;
+mod restart_files;
 mod temporary;
 mod virtual_disk;
 
 pub use pages::Pages;
 pub use real::{syncs_completed, thread_bytes_written};
 pub use reserve::{DiskReserve, is_full, is_unreadable};
-pub use standby::Standbys;
+pub use restart_files::RestartFiles;
 pub use temporary::Temporary;
 pub use virtual_disk::VirtualDisk;
 

@@ -12,6 +12,7 @@ mod given;
 mod go;
 mod logging;
 mod member;
+mod own_urls;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -213,7 +214,7 @@ fn translate(given: &Given) -> Result<Translation<'_>, Vec<ConfigError>> {
         ignored,
         refusals,
     };
-    member::place(&member, &mut translation.settings);
+    member::set_provisional_identity(&member, &mut translation.settings);
     // The default directory is named after the member.
     let of_data = if given.get("data-dir").is_none() && given.get("name").is_some() { "name" } else { "data-dir" };
     for (key, flag) in [("name", "name"), ("data", of_data), ("id", "initial-cluster"), ("peers", "initial-cluster")] {

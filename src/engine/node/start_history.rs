@@ -176,7 +176,9 @@ mod tests {
     fn starts_are_recorded_on_a_disk_that_gives_no_block_c41a() {
         let disk = VirtualDisk::new();
         begin(&disk, 1);
-        text_file::standbys(Path::new(DIR), NAME).provide(&Disk::virtual_(disk.clone()), None).expect("there is space");
+        text_file::restart_files(Path::new(DIR), NAME)
+            .provide(&Disk::virtual_(disk.clone()), None)
+            .expect("there is space");
         disk.starve();
         for number in 2..=300 {
             assert_eq!(begin(&disk, number).own().starts, 999 + number);

@@ -3,12 +3,12 @@
 use std::io;
 use std::path::Path;
 
-use base::disk::{self, Disk, Failed, File, Standbys};
+use base::disk::{self, Disk, Failed, File, RestartFiles};
 
 /// The maximum size of a valid file.
 const BYTES_MAX: u64 = 64 * 1024;
 /// Enough for the longest start history.
-const STANDBY_BYTES: u64 = 8 * 1024;
+const RESTART_FILE_BYTES: u64 = 8 * 1024;
 
 /// Like [`replace`], and adds the checksum. `lines` must end with a line break.
 pub fn write(disk: &Disk, dir: &Path, name: &str, mut lines: String) -> Result<(), Failed> {
@@ -25,12 +25,12 @@ pub fn replace(disk: &Disk, dir: &Path, name: &str, text: &str) -> Result<(), Fa
     match created.and_then(|file| store(&file, &unfinished, text)) {
         Ok(()) => disk.rename(&unfinished, &path).map_err(Failed::to("rename", &unfinished))?,
         Err(failed) if disk::is_full(&failed.source) => {
-            let standbys = standbys(dir, name);
-            let (standby, file) = standbys.open(disk).ok().flatten().ok_or(failed)?;
+            let restart_files = restart_files(dir, name);
+            let (restart_file, file) = restart_files.open(disk).ok().flatten().ok_or(failed)?;
             // Blanks fill the file, because a truncation would give away blocks that a longer version needs.
-            let size = file.size().map_err(Failed::to("read", standby))? as usize;
-            store(&file, standby, &format!("{text}{}", " ".repeat(size.saturating_sub(text.len()))))?;
-            disk.exchange(standby, &path).map_err(Failed::to("rename", standby))?;
+            let size = file.size().map_err(Failed::to("read", restart_file))? as usize;
+            store(&file, restart_file, &format!("{text}{}", " ".repeat(size.saturating_sub(text.len()))))?;
+            disk.exchange(restart_file, &path).map_err(Failed::to("rename", restart_file))?;
         }
         Err(failed) => return Err(failed),
     }
@@ -43,8 +43,8 @@ fn store(file: &File, path: &Path, text: &str) -> Result<(), Failed> {
 }
 
 /// The files that [`replace`] writes over on a full disk, if they have been provided.
-pub fn standbys(dir: &Path, name: &str) -> Standbys {
-    Standbys::new(dir, name, STANDBY_BYTES)
+pub fn restart_files(dir: &Path, name: &str) -> RestartFiles {
+    RestartFiles::new(dir, name, RESTART_FILE_BYTES)
 }
 
 /// Returns the lines before the checksum, or `None` if they do not match it.

@@ -1,4 +1,7 @@
-//! A blocking connection to another node.
+//! A blocking connection to another node, for the threads that may wait for one.
+//!
+//! The socket is the same nonblocking one that the event loops use. Each operation tries it, and then waits in a poll
+//! of its own until the socket is ready or the time is up.
 
 use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, ToSocketAddrs as _};
@@ -26,26 +29,48 @@ impl Blocking {
     }
 
     /// Resolves `addresses`, and connects to the first IP address that completes the handshake. `dial` begins a
-    /// connection, given one of `addresses` and one of its IP addresses.
+    /// connection, given one of `addresses` and one of its IP addresses. If all fail, the error is that of the last.
     pub fn connect(
         addresses: &[String],
         dial: impl Fn(&str, SocketAddr) -> io::Result<Stream>,
         timeout: Duration,
     ) -> io::Result<Blocking> {
-        let connect = |name: &str, address| {
-            let (mut blocking, deadline) =
-                (Blocking::new(PeerConnection::new(dial(name, address)?), timeout)?, Instant::now() + timeout);
-            loop {
-                blocking.wait(deadline)?;
-                if blocking.stream().establish()? {
-                    return Ok(blocking);
-                }
+        let mut last_error = io::Error::from(ErrorKind::NotFound);
+        for name in addresses {
+            match Blocking::connect_to_name(name, &dial, timeout) {
+                Ok(connection) => return Ok(connection),
+                Err(error) => last_error = error,
             }
-        };
-        let none = || Err(ErrorKind::NotFound.into());
-        let connect_to_name =
-            |name: &String| name.to_socket_addrs()?.fold(none(), |result, ip| result.or_else(|_| connect(name, ip)));
-        addresses.iter().fold(none(), |result, name| result.or_else(|_| connect_to_name(name)))
+        }
+        Err(last_error)
+    }
+
+    fn connect_to_name(
+        name: &str,
+        dial: &impl Fn(&str, SocketAddr) -> io::Result<Stream>,
+        timeout: Duration,
+    ) -> io::Result<Blocking> {
+        let mut last_error = io::Error::from(ErrorKind::NotFound);
+        for address in name.to_socket_addrs()? {
+            match dial(name, address).and_then(|stream| Blocking::establish(stream, timeout)) {
+                Ok(connection) => return Ok(connection),
+                Err(error) => last_error = error,
+            }
+        }
+        Err(last_error)
+    }
+
+    /// Waits until a stream that was just dialled is connected, and has completed any handshake of TLS.
+    fn establish(stream: Stream, timeout: Duration) -> io::Result<Blocking> {
+        let mut connection = Blocking::new(PeerConnection::new(stream), timeout)?;
+        let deadline = Instant::now() + timeout;
+        loop {
+            connection.wait(deadline)?;
+            let is_established = connection.stream().establish()?;
+            if is_established {
+                return Ok(connection);
+            }
+        }
     }
 
     pub fn stream(&mut self) -> &mut Stream {
@@ -63,21 +88,24 @@ impl Blocking {
 
     /// Waits for the next frame, and returns the result of `read` for it.
     pub fn receive<T>(&mut self, bytes_max: usize, read: impl FnOnce(&Frame<'_>) -> io::Result<T>) -> io::Result<T> {
-        let (deadline, mut turn) = (Instant::now() + self.timeout, Turn::More);
+        let deadline = Instant::now() + self.timeout;
+        // The result of the last read. It counts only once the buffer has no whole frame left.
+        let mut last_read = Turn::More;
         loop {
             if let Some(frame) = self.socket.next_frame(bytes_max).map_err(io::Error::other)? {
                 return read(&frame);
             }
-            match turn {
+            match last_read {
                 Turn::Closed => return Err(ErrorKind::UnexpectedEof.into()),
                 Turn::Drained => self.wait(deadline)?,
                 Turn::More if Instant::now() >= deadline => return Err(ErrorKind::TimedOut.into()),
                 Turn::More => {}
             }
-            turn = self.socket.fill()?;
+            last_read = self.socket.fill()?;
         }
     }
 
+    /// Waits for any event of the socket. Fails if the deadline has passed before the call.
     fn wait(&mut self, deadline: Instant) -> io::Result<()> {
         let left = deadline.checked_duration_since(Instant::now()).ok_or(ErrorKind::TimedOut)?;
         match self.poll.poll(&mut self.events, Some(left)) {

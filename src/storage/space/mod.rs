@@ -4,7 +4,7 @@
 //! data directory
 //!   reserve-log         blocks for the log: deletions, votes, no-ops, and writes in flight when the disk fills
 //!   reserve-snapshots   blocks for the next snapshot, as far as the older snapshot and its log do not hold them
-//!   reserve-*-1, -2     standby files for what a start writes
+//!   reserve-*-1, -2     restart files for what a start writes
 //! ```
 //!
 //! When the disk is full, writes draw on these reserves ([`Disk::with_reserve`]). The reserves are refilled once there

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
-use base::disk::{Disk, File, PAGE_BYTES, Pages, Standbys};
+use base::disk::{Disk, File, PAGE_BYTES, Pages, RestartFiles};
 use base::random::SplitMix64;
 
 use super::record::{BATCH_BYTES, Owner, RECORDS_AT, SegmentHeader};
@@ -49,7 +49,7 @@ struct Next {
     owner: Option<Owner>,
     sequence: u64,
     /// Recovery waits for the segment, and has found no space for it.
-    uses_standby: bool,
+    uses_restart_file: bool,
     /// Seeded once per process, so no two segments created by one process have the same salt.
     salts: SplitMix64,
     unfinished: Option<Unfinished>,
@@ -73,8 +73,15 @@ fn keep_if_usable(next: &mut Next, unfinished: Unfinished, error: &WalError) {
 
 impl Preparer {
     pub(super) fn new(disk: &Disk, dir: PathBuf, options: &Options, salts: SplitMix64) -> Preparer {
-        let next =
-            Next { owner: None, sequence: 0, uses_standby: false, salts, unfinished: None, ready: None, full: None };
+        let next = Next {
+            owner: None,
+            sequence: 0,
+            uses_restart_file: false,
+            salts,
+            unfinished: None,
+            ready: None,
+            full: None,
+        };
         let shared = Shared {
             recycler: Recycler::new(disk, &dir, options.segment_bytes),
             disk: disk.clone(),
@@ -152,8 +159,8 @@ impl Preparer {
     }
 
     /// The files that a start writes its segment over if the disk is full (C-41a).
-    pub fn standbys(&self) -> Standbys {
-        Standbys::new(&self.shared.dir, "segment", self.urgent_bytes())
+    pub fn restart_files(&self) -> RestartFiles {
+        RestartFiles::new(&self.shared.dir, "segment", self.urgent_bytes())
     }
 
     fn prepare_step(&self, next: &mut Next) -> Result<(), WalError> {
@@ -217,11 +224,11 @@ impl Preparer {
         (next.owner, next.sequence, next.unfinished, next.ready) = (Some(owner), sequence, None, None);
     }
 
-    /// Begins the next segment anew, over a standby file. Only recovery may do so, because no other thread runs yet.
-    pub(super) fn resort_to_standby(&self) {
+    /// Begins the next segment anew, over a restart file. Only recovery may do so, because no other thread runs yet.
+    pub(super) fn resort_to_restart_file(&self) {
         let mut next = self.lock();
         next.unfinished = None;
-        next.uses_standby = true;
+        next.uses_restart_file = true;
     }
 
     /// Whether `segment` has the name that its copy would get, and its records fill at most half of that copy.
@@ -278,7 +285,7 @@ impl Preparer {
             }
         };
         next.sequence += 1;
-        next.uses_standby = false;
+        next.uses_restart_file = false;
         self.note_filled(0);
         self.shared.given_up.store(false, Ordering::Relaxed);
         self.shared.wanted.store(1, Ordering::Relaxed);
@@ -299,8 +306,8 @@ impl Preparer {
                 return Ok(unfinished);
             }
         }
-        if next.uses_standby
-            && let Some(unfinished) = Unfinished::over(disk, dir, &self.standbys(), header, *writes)?
+        if next.uses_restart_file
+            && let Some(unfinished) = Unfinished::over(disk, dir, &self.restart_files(), header, *writes)?
         {
             return Ok(unfinished);
         }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use base::disk::{self, Disk, Dropped, File, Map, Pages, Standbys};
+use base::disk::{self, Disk, Dropped, File, Map, Pages, RestartFiles};
 use base::limits;
 use bytes::Bytes;
 use protocol::{Entry, Position};
@@ -73,7 +73,7 @@ pub(super) struct Unfinished {
     filled: u64,
     /// All blocks of the file have been allocated.
     is_allocated: bool,
-    is_standby: bool,
+    is_restart_file: bool,
     /// The records that were copied from the segment that this one replaces.
     copied: Vec<u8>,
 }
@@ -92,17 +92,17 @@ impl Unfinished {
         Ok(Unfinished::unfilled(file, path, header, writes))
     }
 
-    /// Starts from a standby file, if there is one. The file keeps its name until it is complete.
+    /// Starts from a restart file, if there is one. The file keeps its name until it is complete.
     pub(super) fn over(
         disk: &Disk,
         dir: &Path,
-        standbys: &Standbys,
+        restart_files: &RestartFiles,
         header: SegmentHeader,
         writes: Writes,
     ) -> Result<Option<Unfinished>, WalError> {
-        let found = standbys.open(disk).map_err(WalError::sync(dir))?;
+        let found = restart_files.open(disk).map_err(WalError::sync(dir))?;
         Ok(found.map(|(path, file)| Unfinished {
-            is_standby: true,
+            is_restart_file: true,
             ..Unfinished::unfilled(file, path.to_owned(), header, writes)
         }))
     }
@@ -111,7 +111,7 @@ impl Unfinished {
         if writes == Writes::Direct {
             file.prefer_direct();
         }
-        Unfinished { file, path, header, filled: 0, is_allocated: false, is_standby: false, copied: Vec::new() }
+        Unfinished { file, path, header, filled: 0, is_allocated: false, is_restart_file: false, copied: Vec::new() }
     }
 
     pub(super) fn path(dir: &Path) -> PathBuf {
@@ -129,7 +129,7 @@ impl Unfinished {
             header,
             filled: header.bytes,
             is_allocated: true,
-            is_standby: false,
+            is_restart_file: false,
             copied: Vec::new(),
         }))
     }
@@ -252,7 +252,7 @@ impl Unfinished {
         if !self.copied.is_empty() {
             self.read_back(disk, &header).map_err(WalError::io("read back", &self.path))?;
         }
-        let rename = if self.is_standby { Disk::exchange } else { Disk::rename };
+        let rename = if self.is_restart_file { Disk::exchange } else { Disk::rename };
         rename(disk, &self.path, &path).map_err(WalError::io("rename to", &path))?;
         self.path = path;
         disk.sync_dir(dir).map_err(WalError::sync(dir))
@@ -260,10 +260,10 @@ impl Unfinished {
 
     /// Opens the completed segment for writing.
     pub(super) fn open(self) -> Result<Active, WalError> {
-        let Unfinished { file, path, header, is_standby, copied, .. } = self;
+        let Unfinished { file, path, header, is_restart_file, copied, .. } = self;
         let end = record::RECORDS_AT + copied.len() as u64;
         // The next start can get this file back only by replacing the segment, which must stay short for that (C-4).
-        let limit = if is_standby { (header.bytes / 4).max(end + START_BYTES) } else { header.bytes };
+        let limit = if is_restart_file { (header.bytes / 4).max(end + START_BYTES) } else { header.bytes };
         let map = file.map().map_err(WalError::io("map", &path))?;
         let segment = Segment::new(header, path, map, record::RECORDS_AT);
         Ok(Active { segment: Arc::new(segment), file, end, limit })
@@ -325,7 +325,7 @@ impl Segment {
         let map = file.map().map_err(WalError::io("map", &path))?;
         let damaged = |reason: &str| WalError::Damaged { path: path.clone(), offset: 0, reason: reason.into() };
         // SAFETY: the file is not written while it is mapped: the directory is locked, and a process changes a segment
-        // that it found at startup only as a spare or a standby. Recovery drops the map of a segment that it replaces.
+        // that it found at startup only as a spare or a restart file. Recovery drops the map of a segment that it replaces.
         let bytes = unsafe { map.slice(0..map.size()) };
         let header = SegmentHeader::decode(bytes).map_err(|error| match error.0 {
             record::OTHER_VERSION => WalError::Newer { path: path.clone() },

@@ -77,7 +77,7 @@ impl Writer {
         let active = match take() {
             // A new log can wait for space, but a recovery cannot.
             Err(error) if error.is_no_space() && start.end.segment > 0 => {
-                preparer.resort_to_standby();
+                preparer.resort_to_restart_file();
                 take()?
             }
             taken => taken?,

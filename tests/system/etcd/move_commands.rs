@@ -163,10 +163,25 @@ fn all_obstacles_are_named_at_once() {
     }
     http(&etcd, "PUT /v2/keys/old?value=1", "");
     alarm(&etcd, "ACTIVATE", "NOSPACE");
-    assert_eq!(obstacles(&etcd, &[]), "alarm key not_started role user user v2_keys value value");
+    let in_data = [
+        ("alarm", "NOSPACE is raised"),
+        ("key", "one key has 5,000 bytes"),
+        ("role", "the name `ä` is not ASCII"),
+        ("user", "the name `a b` has a space"),
+        ("user", "the name `default` is reserved"),
+        ("value", "the value of `one` has 10 MB"),
+        ("value", "the value of `two` has 10 MB"),
+    ];
+    let in_cluster = [("not_started", "the learner `late` has never run"), ("v2_keys", "the v2 store has a key")];
+    let assert_obstacles = |words: &[&str], expected: &[(&str, &str)]| {
+        let mut kinds = Vec::from_iter(expected.iter().map(|(kind, _)| *kind));
+        kinds.sort_unstable();
+        assert_eq!(obstacles(&etcd, words), kinds.join(" "), "expected one obstacle for each of {expected:#?}");
+    };
+    assert_obstacles(&[], &[&in_data[..], &in_cluster].concat());
 
     succeeded(&etcd.etcdctl(0, &["snapshot", "save", "etcd.db"]));
-    assert_eq!(obstacles(&etcd, &["etcd.db", "--for-restore"]), "alarm key role user user value value");
+    assert_obstacles(&["etcd.db", "--for-restore"], &in_data);
     let etcdutl = format!("{}/etcdutl", etcd.dir.display());
     std::os::unix::fs::symlink(raftkv(), &etcdutl).expect("a link");
     for (program, line) in [(raftkv(), "verify"), (raftkv(), "restore --id 0 --data new"), (&etcdutl, "restore")] {

@@ -1,5 +1,23 @@
-//! The I/O driver for the client's state machine. Each connection has many requests in flight, and queued requests share one socket write.
-//! The driver's owner polls the sockets, so that one thread can serve several drivers.
+//! The sockets and the clock of the client's state machine.
+//!
+//! ```text
+//! submit --> Machine --actions--> Link, one for each endpoint --flush--> node
+//! done  <--- Machine <--replies-- Link <--------------------take_event-- node
+//! ```
+//!
+//! The [`Machine`] decides where and when each attempt goes, and knows an operation only by its token. The driver keeps
+//! the encoded request, performs the machine's actions, and tells it what the connections have done. Each connection
+//! has many requests in flight, and queued requests share one socket write.
+//!
+//! The driver's owner polls the sockets, so that one thread can serve several drivers. In each turn it passes on the
+//! poll's events, and then calls [`Driver::tick`] and [`Driver::flush`].
+//!
+//! | module | job |
+//! |---|---|
+//! | `encoded` | prepares an operation, on any thread |
+//! | `connections` | opens and closes the connections |
+//! | `clusters` | keeps each request in its cluster |
+//! | `errors` | makes the error of an operation that has failed |
 #![allow(
     clippy::disallowed_types,
     clippy::disallowed_methods,
@@ -7,11 +25,12 @@
 )]
 
 mod clusters;
+mod connections;
+mod encoded;
+mod errors;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, RandomState};
-use std::io;
-use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use mio::Registry;
@@ -19,24 +38,25 @@ use mio::event::Event;
 use protocol::address::check_address;
 use protocol::command::Command;
 use protocol::frame;
-use protocol::reply::{Effect, NodeStatus, Reason, Reply, ReplyBody};
-use protocol::request::{ReadMode, Request, RequestHeader};
+use protocol::reply::{NodeStatus, Reason, Reply, ReplyBody};
+use protocol::request::{Request, RequestHeader};
 use protocol::{ClusterId, RequestId};
 
 use crate::access::{Access, LOGIN_EXTRA_TIME};
-use crate::address::{host_of, socket_path};
-use crate::denial::{Denial, Denied};
-use crate::error::{Cause, Error, More};
+use crate::address::socket_path;
+use crate::denial::Denied;
 use crate::limits::FRAME_BYTES_MAX;
-use crate::link::{Arrived, CloseReason, Link, Route};
+use crate::link::{Arrived, CloseReason, Link};
 use crate::machine::{
-    self, Action, ConnectionId, EndpointId, Failure, Input, Kind, Machine, Number, OperationResult, Own, Pace,
-    SessionName, Span, Time, Token,
+    self, Action, ConnectionId, EndpointId, Failure, Input, Machine, Number, OperationResult, Own, Pace, SessionName,
+    Span, Time, Token,
 };
 use crate::names::Names;
-use crate::pipeline::{Completion, Settings, Submission};
-use crate::reachability::{self, Reachability};
+use crate::pipeline::{Completion, Settings};
+use crate::reachability::Reachability;
 use clusters::Scope;
+pub(crate) use encoded::Encoded;
+use encoded::Operation;
 
 /// The connections and operations of one client.
 #[derive(Debug)]
@@ -84,27 +104,6 @@ pub(crate) struct Driver {
     pub(crate) last_answered: Origin,
 }
 
-/// An operation that is ready for [`Driver::submit`]. Any thread can prepare it.
-#[derive(Debug)]
-pub(crate) struct Encoded {
-    operation: Operation,
-    kind: Kind,
-    pace: Pace,
-    /// The number under which this write has failed with an unknown outcome before.
-    resumes: Option<Number>,
-    pub(crate) only: Option<EndpointId>,
-    timeout: Option<Duration>,
-}
-
-/// A submitted operation, kept in encoded form for retries.
-#[derive(Debug)]
-struct Operation {
-    frame: Vec<u8>,
-    read_mode: ReadMode,
-    explain: bool,
-    scope: Scope,
-}
-
 /// The node from which a reply has come.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Origin {
@@ -124,74 +123,6 @@ const READ_ANSWER_MS: u32 = 50;
 /// How long timeouts are put off while replies are unread, because those may answer the late attempts.
 const UNREAD_GRACE: Span = Span(1_000_000_000);
 const SPARE_MAX: usize = 1024;
-
-impl Encoded {
-    /// Returns the size of the request's frame. Fails if no node would accept it.
-    pub(crate) fn measure(request: &Request<'_>) -> Result<usize, Error> {
-        match request.encoded_len() {
-            bytes @ ..=FRAME_BYTES_MAX => Ok(bytes),
-            bytes => Err(Error::too_long(bytes, FRAME_BYTES_MAX)),
-        }
-    }
-
-    /// Encodes a request that has passed [`Self::measure`] into the buffer `frame`.
-    pub(crate) fn new(submission: &Submission<'_>, mut frame: Vec<u8>) -> Self {
-        let Submission { token: _, request, read_mode, repeatable, only, timeout, explain } = *submission;
-        frame.clear();
-        request.encode(&RequestHeader { read_mode, ..RequestHeader::default() }, &mut frame);
-        let kind = match request {
-            Request::Write(Command::QueryOutcome { .. }) => Kind::Repeatable,
-            Request::Write(_) if repeatable => Kind::Repeatable,
-            Request::Write(_) => Kind::Write,
-            Request::Get { .. }
-            | Request::GetEnd { .. }
-            | Request::Leases { .. }
-            | Request::Scan(_)
-            | Request::ScanWithExpiry(_)
-            | Request::ScanToLimit { .. }
-            | Request::ScanAt { .. }
-            | Request::Versions { .. }
-            | Request::VersionsWithStamps { .. }
-            | Request::RevisionAt { .. }
-            | Request::Revisions(_)
-            | Request::Differences(_)
-            | Request::NextDifference(_)
-            | Request::History
-            | Request::ReadTransaction(_)
-            | Request::CloseView(_)
-            | Request::Users
-            | Request::Roles
-            | Request::Status => Kind::Read,
-            _ => Kind::Repeatable,
-        };
-        let pace = match request {
-            Request::Write(Command::OpenLease { .. } | Command::KeepLeases(_) | Command::CloseLease { .. })
-                if repeatable =>
-            {
-                Pace::Urgent
-            }
-            Request::Write(Command::QueryOutcome { .. }) => Pace::Timed,
-            _ => Pace::Usual,
-        };
-        let is_cluster_read = kind == Kind::Read && request != Request::Status && read_mode != ReadMode::Local;
-        let scope = if is_cluster_read || matches!(request, Request::Write(_)) { Scope::Data } else { Scope::Node };
-        let operation = Operation { frame, read_mode, explain, scope };
-        Self { operation, kind, pace, resumes: None, only, timeout }
-    }
-
-    /// Makes a write go on under the number of its earlier attempts, if it has one.
-    pub(crate) fn resuming(self, resumes: Option<Number>) -> Self {
-        Self { resumes, ..self }
-    }
-
-    /// Keeps the operation from being sent to any other cluster. The id 0 allows all.
-    pub(crate) fn bound_to(mut self, cluster: ClusterId) -> Self {
-        if cluster != ClusterId(0) {
-            self.operation.scope = Scope::Cluster(cluster);
-        }
-        self
-    }
-}
 
 impl Driver {
     /// Panics if `settings` has no endpoint.
@@ -240,7 +171,8 @@ impl Driver {
     /// Queues an operation for the next [`Self::flush`]. Panics if an operation with the same token is in flight.
     pub(crate) fn submit(&mut self, token: Token, encoded: Encoded, registry: &Registry) {
         let Encoded { operation, kind, pace, resumes, only, timeout } = encoded;
-        assert!(self.operations.insert(token, operation).is_none(), "tokens are unique");
+        let replaced = self.operations.insert(token, operation);
+        assert!(replaced.is_none(), "tokens are unique");
         let now = self.now();
         let deadline = Time(now.0.saturating_add(span(timeout.unwrap_or(self.settings.timeout)).0));
         match (resumes, pace) {
@@ -307,7 +239,7 @@ impl Driver {
             if self.links.get(&connection.endpoint).is_some_and(Link::is_open) {
                 count += self.take_arrived(connection.endpoint, registry, done);
             }
-            if self.links.get(&connection.endpoint).is_some_and(|link| link.id() == connection) {
+            if self.is_current(connection) {
                 self.close(connection, reason, registry);
             }
         }
@@ -346,8 +278,7 @@ impl Driver {
     /// Adds the members that a node has listed to the endpoints, so that the client outlasts the nodes that it was
     /// given. A client of a Unix socket learns none, because it has its rights only on that node.
     pub(crate) fn learn_members(&mut self, status: &NodeStatus) {
-        let uses_socket = self.settings.endpoints.iter().any(|endpoint| socket_path(endpoint).is_some());
-        if uses_socket || !self.settings.follow_redirects || status.cluster == ClusterId(0) {
+        if self.uses_socket() || !self.settings.follow_redirects || status.cluster == ClusterId(0) {
             return;
         }
         if self.cluster == ClusterId(0) {
@@ -361,7 +292,8 @@ impl Driver {
     /// Closes the session, unless a write is in flight or has an unknown outcome that may still be queried. Does not wait
     /// for the reply: if the request is lost, the session expires anyway.
     pub(crate) fn close_session(&mut self) {
-        if let Some(link) = self.machine.close_session().and_then(|closing| self.send_closing(closing)) {
+        let Some(closing) = self.machine.close_session() else { return };
+        if let Some(link) = self.send_closing(closing) {
             let _ = link.flush();
         }
     }
@@ -395,17 +327,23 @@ impl Driver {
         self.machine.address(endpoint)
     }
 
+    fn uses_socket(&self) -> bool {
+        self.settings.endpoints.iter().any(|endpoint| socket_path(endpoint).is_some())
+    }
+
     fn now(&self) -> Time {
         // Time starts at 1, so that no deadline is already in the past when the clock has just started.
         Time(1 + span(self.started.elapsed()).0)
     }
 
+    /// Writes to one connection after the other, and returns the first that fails.
     fn flush_until_broken(&mut self) -> Option<(ConnectionId, CloseReason)> {
-        self.links.values_mut().find_map(|link| link.flush().err().map(|error| (link.id(), CloseReason::Failed(error))))
-    }
-
-    fn token(&self, endpoint: EndpointId) -> mio::Token {
-        mio::Token(self.first_token.0 + endpoint.0 as usize)
+        for link in self.links.values_mut() {
+            if let Err(error) = link.flush() {
+                return Some((link.id(), CloseReason::Failed(error)));
+            }
+        }
+        None
     }
 
     /// Performs the state machine's actions.
@@ -413,13 +351,7 @@ impl Driver {
         while let Some(action) = self.machine.next_action() {
             match action {
                 Action::Connect(connection) => self.connect(connection, registry),
-                Action::Disconnect(connection) => {
-                    self.reachability.failed(self.machine.address(connection.endpoint), "it does not answer in time");
-                    self.names.forget(connection);
-                    if self.links.get(&connection.endpoint).is_some_and(|link| link.id() == connection) {
-                        self.links.remove(&connection.endpoint);
-                    }
-                }
+                Action::Disconnect(connection) => self.disconnect(connection),
                 Action::Send { connection, request, token, number, deadline_ms } => {
                     self.send(connection, request, token, number, deadline_ms);
                 }
@@ -439,84 +371,25 @@ impl Driver {
         }
     }
 
-    fn connect(&mut self, connection: ConnectionId, registry: &Registry) {
-        let address = self.machine.address(connection.endpoint);
-        // Only the caller may specify a Unix socket: a node must not be able to redirect the client to one.
-        if let Some(path) = socket_path(address).filter(|_| !self.machine.is_named_only(connection.endpoint)) {
-            let link = Link::open_unix(
-                connection,
-                path,
-                self.cluster_at(connection.endpoint),
-                registry,
-                self.token(connection.endpoint),
-            );
-            return self.keep(connection, link);
-        }
-        match self.names.look_up(connection, address, registry) {
-            Ok(Some(address)) => self.open(connection, Ok(vec![address]), registry),
-            Ok(None) => {}
-            Err(error) => self.open(connection, Err(error), registry),
-        }
-    }
-
-    /// Continues opening a connection after its DNS lookup has succeeded or failed.
-    fn open(&mut self, connection: ConnectionId, addresses: io::Result<Vec<SocketAddr>>, registry: &Registry) {
-        let host = host_of(self.machine.address(connection.endpoint)).to_owned();
-        let link = addresses.and_then(|addresses| {
-            let route = Route { host, addresses: addresses.into(), access: self.access.current() };
-            Link::open(
-                connection,
-                route,
-                self.cluster_at(connection.endpoint),
-                registry,
-                self.token(connection.endpoint),
-            )
-        });
-        self.keep(connection, link);
-    }
-
-    fn keep(&mut self, connection: ConnectionId, link: io::Result<Link>) {
-        match link {
-            Ok(link) => {
-                self.links.insert(connection.endpoint, link);
-            }
-            Err(error) => {
-                self.reachability.failed(self.machine.address(connection.endpoint), &error);
-                self.record_close(connection, error.into());
-                let now = self.now();
-                self.machine.step(now, Input::Closed { connection, sent: RequestId(0), incompatible: false });
-            }
-        }
-    }
-
-    fn record_close(&mut self, connection: ConnectionId, ended: CloseReason) {
-        self.undecided.remove(&connection.endpoint);
-        match ended {
-            CloseReason::Denied(denied) if !denied.is_guess || self.cluster == ClusterId(0) => {
-                self.machine.denied(self.now(), connection);
-                self.denials.insert(connection.endpoint, denied);
-            }
-            CloseReason::Undecided(reason) => {
-                self.undecided.insert(connection.endpoint, reason);
-            }
-            CloseReason::Denied(_) | CloseReason::Lost | CloseReason::Failed(_) | CloseReason::Incompatible => {}
-        }
-    }
-
     /// Queues the closing of a session, and returns the connection that it is queued on.
     fn send_closing(
         &mut self,
         (connection, request, session): (ConnectionId, RequestId, SessionName),
     ) -> Option<&mut Link> {
-        let link = self.links.get_mut(&connection.endpoint).filter(|link| link.reported == session.cluster)?;
+        let link = self.links.get_mut(&connection.endpoint)?;
+        if link.reported != session.cluster {
+            return None;
+        }
         let header = RequestHeader { request, session: session.id, ..RequestHeader::default() };
         link.push(request, |out| Request::Write(Command::CloseSession).encode(&header, out));
         Some(link)
     }
 
+    /// Queues a request that the state machine makes for its session.
     fn send_own(&mut self, connection: ConnectionId, request: RequestId, own: Own, deadline_ms: u32) {
         let kept = if let Own::KeepAlive(session) = own { Some(session) } else { None };
-        if !self.may_send(connection, request, Scope::Data, kept) {
+        let is_admitted = self.admit_or_withhold(connection, request, Scope::Data, kept);
+        if !is_admitted {
             return;
         }
         let (command, session) = self.machine.own_request(own);
@@ -525,6 +398,7 @@ impl Driver {
         link.push(request, |out| Request::Write(command).encode(&header, out));
     }
 
+    /// Queues one attempt of an operation. Each attempt has a header of its own, so the request is encoded again.
     fn send(
         &mut self,
         connection: ConnectionId,
@@ -533,7 +407,9 @@ impl Driver {
         number: Option<Number>,
         deadline_ms: u32,
     ) {
-        if !self.may_send(connection, request, self.operations[&token].scope, number.map(Number::session_name)) {
+        let scope = self.operations[&token].scope;
+        let is_admitted = self.admit_or_withhold(connection, request, scope, number.map(Number::session_name));
+        if !is_admitted {
             return;
         }
         let operation = &self.operations[&token];
@@ -541,42 +417,10 @@ impl Driver {
         let (frame, _) = frame::split(&operation.frame, FRAME_BYTES_MAX).expect("encoded here").expect("whole");
         let incoming = Request::decode(&frame).expect("encoded here");
         let Operation { read_mode, explain, .. } = *operation;
-        let deadline_ms = match incoming.request {
-            // A node without a leader holds a read until the deadline and then reports the reason. That reply must arrive in time.
-            Request::Get { .. }
-            | Request::GetEnd { .. }
-            | Request::Scan(_)
-            | Request::ScanWithExpiry(_)
-            | Request::ScanToLimit { .. }
-            | Request::Leases { .. }
-            | Request::Roles
-            | Request::Users => (deadline_ms - READ_ANSWER_MS.min(deadline_ms / 8)).max(1),
-            _ => deadline_ms,
-        };
+        let deadline_ms = deadline_for_node(&incoming.request, deadline_ms);
         let (session, sequence) = number.map(|number| (number.session, number.sequence)).unwrap_or_default();
         let header = RequestHeader { request, session, sequence, deadline_ms, read_mode, explain };
         link.push(request, |out| incoming.request.encode(&header, out));
-    }
-
-    fn close(&mut self, connection: ConnectionId, ended: CloseReason, registry: &Registry) {
-        let Some(link) = self.links.remove(&connection.endpoint) else { return };
-        let (sent, incompatible) = (link.sent(), matches!(ended, CloseReason::Incompatible));
-        let was_open = link.is_open();
-        let next = if incompatible { None } else { link.open_next(registry) };
-        let address = self.machine.address(connection.endpoint);
-        if was_open {
-            reachability::lost(address, &ended);
-        } else if next.is_none() {
-            self.reachability.failed(address, &ended);
-        }
-        self.record_close(connection, ended);
-        if let Some(next) = next {
-            self.links.insert(connection.endpoint, next);
-            return;
-        }
-        let now = self.now();
-        self.machine.step(now, Input::Closed { connection, sent, incompatible });
-        self.act(registry);
     }
 
     /// Reads the available frames from one connection, up to [`Self::read_bytes_max`], and returns the number of completions.
@@ -598,6 +442,7 @@ impl Driver {
                 Ok(Arrived::Welcome(cluster)) => {
                     self.learn_cluster(endpoint, cluster);
                     self.reachability.connected(self.machine.address(endpoint));
+                    // The operations that have waited for this connection are sent on it now.
                     self.links.insert(endpoint, link);
                     self.machine.step(now, Input::Connected(connection));
                     self.act(registry);
@@ -621,6 +466,7 @@ impl Driver {
         count
     }
 
+    /// Gives a reply to the state machine. Returns 1 if that completes an operation, and otherwise 0.
     fn take_reply(
         &mut self,
         connection: ConnectionId,
@@ -630,17 +476,8 @@ impl Driver {
         done: Done<'_>,
     ) -> usize {
         let header = reply.header;
-        if header.reason != Reason::None {
-            self.last_refusal = Some((connection.endpoint, header.reason));
-            self.last_refusal_message.clear();
-            if let ReplyBody::Message(words) = reply.body {
-                self.last_refusal_message.push_str(words);
-            }
-        }
+        self.note_reply(connection.endpoint, &reply);
         let leader = reply.leader.map(|leader| leader.address);
-        if let Some(leader) = leader {
-            leader.clone_into(&mut self.named_leader);
-        }
         self.machine.step(
             now,
             Input::Reply {
@@ -661,76 +498,19 @@ impl Driver {
         let Some((token, endpoint, attempts)) = self.machine.take_answered() else { return 0 };
         self.last_answered = Origin { endpoint, cluster };
         self.forget(token);
-        let good = (header.status as u16) < 300;
-        let result =
-            if good { Ok(reply) } else { Err(self.beyond_socket(self.answer_error(&reply, endpoint, attempts))) };
+        let is_success = (header.status as u16) < 300;
+        let result = if is_success { Ok(reply) } else { Err(self.error_of_reply(&reply, endpoint, attempts)) };
         done(Completion { token, result }, self.last_answered);
         1
     }
 
     fn forget(&mut self, token: Token) {
         let operation = self.operations.remove(&token).expect("an operation ends once");
-        if let Some(spare) = self.spare.as_mut().filter(|spare| spare.len() < SPARE_MAX) {
+        if let Some(spare) = &mut self.spare
+            && spare.len() < SPARE_MAX
+        {
             spare.push(operation.frame);
         }
-    }
-
-    fn answer_error(&self, reply: &Reply<'_>, endpoint: EndpointId, attempts: u32) -> Error {
-        let message = match &reply.body {
-            ReplyBody::Message(text) => (*text).to_owned(),
-            _ => String::new(),
-        };
-        Error {
-            status: reply.header.status,
-            reason: reply.header.reason,
-            effect: if self.machine.is_answer_uncertain { Effect::Unknown } else { reply.header.effect },
-            cause: Cause::Answered,
-            leader: reply.leader.map(|leader| leader.address.to_owned()),
-            endpoint: Some(self.machine.address(endpoint).to_owned()),
-            message,
-            attempts,
-            more: match reply.body {
-                ReplyBody::Refused(refused) => More::Refused(refused),
-                _ => More::Nothing,
-            },
-        }
-    }
-
-    /// Adds an explanation if a client with a Unix socket endpoint had to use TCP to reach another node and was denied there.
-    fn beyond_socket(&self, mut error: Error) -> Error {
-        let Some(at) = error.endpoint.as_ref().filter(|_| error.denial().is_some()) else { return error };
-        let given = &self.settings.endpoints;
-        if given.contains(at) || given.iter().all(|endpoint| socket_path(endpoint).is_none()) {
-            return error;
-        }
-        let who = if self.named_leader == *at { "the leader" } else { "the node" };
-        error.message = format!(
-            "{}; a socket gives its rights on its own node only: run the command on the machine of {who} at {at}",
-            error.message
-        );
-        error.more = More::Denied(Denial::BeyondSocket);
-        error
-    }
-
-    /// If a node refused an earlier attempt, reports that refusal instead of the cause `Unreachable`. "No node could be reached" would be false.
-    fn with_last_refusal(&self, failure: Failure) -> Failure {
-        let undecided = failure.endpoint.and_then(|endpoint| self.undecided.get(&endpoint));
-        if let (Cause::Unreachable, Some(&reason)) = (failure.cause, undecided) {
-            return Failure { cause: Cause::Answered, reason, ..failure };
-        }
-        match self.last_refusal {
-            Some((endpoint, reason)) if failure.cause == Cause::Unreachable && reason == failure.reason => {
-                Failure { cause: Cause::Answered, endpoint: Some(endpoint), ..failure }
-            }
-            _ => failure,
-        }
-    }
-
-    /// Returns the message of the refusal that caused `failure`, or an empty string if a different refusal has arrived since.
-    fn message_for(&self, failure: &Failure) -> String {
-        let said = failure.endpoint.map(|endpoint| (endpoint, failure.reason));
-        let is_its = failure.cause == Cause::Answered && said.is_some() && said == self.last_refusal;
-        if is_its { self.last_refusal_message.clone() } else { String::new() }
     }
 
     fn deliver_failures(&mut self, done: Done<'_>) -> usize {
@@ -738,25 +518,7 @@ impl Driver {
         let count = failed.len();
         for (token, failure) in failed {
             self.forget(token);
-            let failure = self.with_last_refusal(failure);
-            let address = |endpoint: EndpointId| self.machine.address(endpoint).to_owned();
-            let message = self.message_for(&failure);
-            let error = Error {
-                status: failure.status,
-                reason: failure.reason,
-                effect: failure.effect,
-                cause: failure.cause,
-                leader: failure.leader.map(address),
-                endpoint: failure.endpoint.map(address),
-                message,
-                attempts: failure.attempts,
-                more: failure.number.map_or(More::Nothing, More::Number),
-            };
-            let error = match failure.endpoint.and_then(|endpoint| self.denials.get(&endpoint)) {
-                Some(denied) if failure.cause == Cause::Denied => error.denied(denied),
-                _ => error,
-            };
-            done(Completion { token, result: Err(self.beyond_socket(error)) }, self.last_answered);
+            done(Completion { token, result: Err(self.error_of_failure(failure)) }, self.last_answered);
         }
         count
     }
@@ -765,6 +527,22 @@ impl Driver {
 impl Drop for Driver {
     fn drop(&mut self) {
         self.close_session();
+    }
+}
+
+/// Returns the time that a node gets for a request, of the `deadline_ms` that the client has left.
+fn deadline_for_node(request: &Request<'_>, deadline_ms: u32) -> u32 {
+    match request {
+        // A node without a leader holds a read until the deadline and then reports the reason. That reply must arrive in time.
+        Request::Get { .. }
+        | Request::GetEnd { .. }
+        | Request::Scan(_)
+        | Request::ScanWithExpiry(_)
+        | Request::ScanToLimit { .. }
+        | Request::Leases { .. }
+        | Request::Roles
+        | Request::Users => (deadline_ms - READ_ANSWER_MS.min(deadline_ms / 8)).max(1),
+        _ => deadline_ms,
     }
 }
 

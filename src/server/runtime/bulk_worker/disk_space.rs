@@ -12,12 +12,12 @@ use storage::limits;
 use storage::space::{Sizes, Space, SpaceReport};
 use storage::wal::Wal;
 
-use super::standbys::StandbyKeeper;
+use super::restart_files::RestartFileKeeper;
 use crate::background::Task;
 use crate::runtime::shared::process::Process;
 
 pub(crate) struct SpaceMonitor {
-    standbys: StandbyKeeper,
+    restart_files: RestartFileKeeper,
     keeper: SpaceKeeper,
     process: Arc<Process>,
     /// The capacity that was last reported.
@@ -34,7 +34,7 @@ impl SpaceMonitor {
             log_reserve: limits::LOG_RESERVE_BYTES,
         };
         SpaceMonitor {
-            standbys: StandbyKeeper::new(&space, wal),
+            restart_files: RestartFileKeeper::new(&space, wal),
             keeper: SpaceKeeper::new(space, sizes, wal),
             process,
             reported: Capacity::Enough,
@@ -44,15 +44,15 @@ impl SpaceMonitor {
 
     /// Does the work that is due. Returns when to call this again.
     pub(super) fn turn(&mut self, now: Time, snapshots: &mut SnapshotWorker) -> Time {
-        // Freed space must restore a used standby before writes are accepted again.
+        // Freed space must restore a used restart file before writes are accepted again.
         if self.reported != Capacity::Enough {
-            self.standbys.check_now(now);
+            self.restart_files.check_now(now);
         }
         let appended = self.process.log_rate.appended();
         let (next, has_checked) = self.keeper.turn(now, self.process.published.state(), snapshots);
         if has_checked {
             self.keeper.record_needs(now, self.process.published.volumes(), snapshots);
-            self.standbys.check_if_due(now);
+            self.restart_files.check_if_due(now);
         }
         let (found, background) = (*self.keeper.report(), &self.process.background);
         if let Some(error) = self.keeper.failure() {

@@ -3,8 +3,8 @@
 
 mod disk_space;
 mod fetching;
+mod restart_files;
 mod serving;
-mod standbys;
 
 use std::io;
 use std::sync::Arc;

@@ -87,12 +87,12 @@ fn starts_take_space_only_for_what_they_write_c4() {
     }
 }
 
-/// A node with standby files on a disk that gives no block, and whose last segment is too long to be replaced.
+/// A node with restart files on a disk that gives no block, and whose last segment is too long to be replaced.
 fn starved() -> Rig {
     let mut rig = Rig::new();
     rig.append(1, &[7; 12_000]);
     let disk = rig.files();
-    rig.wal().preparer().standbys().provide(&disk, None).unwrap();
+    rig.wal().preparer().restart_files().provide(&disk, None).unwrap();
     rig.disk.starve();
     rig
 }
@@ -115,7 +115,7 @@ fn starts_need_no_free_block_c41a() {
 /// Counterexample: a start is killed after the exchange, the next one writes over the former segment, and a power cut
 /// gives that file its old name back.
 #[test]
-fn a_kill_and_a_power_cut_lose_nothing_that_a_standby_has_held_c41a() {
+fn a_kill_and_a_power_cut_lose_nothing_that_a_restart_file_has_held_c41a() {
     let mut original = starved();
     original.reopen();
     original.append(2, b"x");

@@ -21,7 +21,7 @@ pub(super) enum Scope {
 impl Driver {
     /// Returns whether an attempt with this scope and session may use the connection. If not, the state machine gets the
     /// attempt back.
-    pub(super) fn may_send(
+    pub(super) fn admit_or_withhold(
         &mut self,
         connection: ConnectionId,
         request: RequestId,

@@ -4,8 +4,11 @@
 //! schedule --> Load sends --> lines --> the store --> lines --> state --> audit, tally
 //! ```
 //!
-//! Each API server has a line for each resource, with one watch. One more line carries compactions, logins and the
-//! extra counts. In an open loop, latency counts from the time at which a write was due.
+//! A *line* is a connection to the store. Each API server has a line for each resource, with one watch. One more line
+//! carries compactions, logins and the extra counts. A *slot* is one object, which has at most one write in flight.
+//!
+//! An open loop sends each write when the schedule says that it is due, and counts its latency from then. A closed loop
+//! keeps a fixed number of writes in flight. All times are nanoseconds since the watches were created.
 
 mod audit;
 mod lines;
@@ -46,13 +49,15 @@ struct Load<'a, 'd> {
     txn: Method,
     /// The API server that sends the next write.
     next_server: usize,
-    /// Until when each resource last had to wait for the store, or `u64::MAX` while it waits. That time is not the
+    /// Until when each resource last had to wait for the store, or [`NEVER`] while it waits. That time is not the
     /// generator's lateness.
-    blocked_at: [u64; Resource::ALL.len()],
+    blocked_until: [u64; Resource::ALL.len()],
     /// The end of the measured interval.
     end: u64,
 }
 
+/// A time that does not come by itself, because it depends on a reply.
+const NEVER: u64 = u64::MAX;
 /// The interval of the work that needs no exact time.
 const SWEEP_NS: u64 = 100_000_000;
 /// How long after the end an open loop still sends the writes that were due before it.
@@ -77,6 +82,7 @@ impl<'a, 'd> Load<'a, 'd> {
     fn new(dataset: &'a mut Dataset<'d>) -> io::Result<Self> {
         let plan = dataset.plan;
         let caller = Caller::connect(dataset.endpoints, 0)?;
+        // Each API server is one client, and the extra line belongs to the first.
         let clients = (0..API_SERVERS * RESOURCES).map(|line| line / RESOURCES).chain([0]);
         let end = nanos(plan.warm_up + plan.duration);
         Ok(Load {
@@ -88,7 +94,7 @@ impl<'a, 'd> Load<'a, 'd> {
             schedule: Schedule::new(if let Pace::Rate(rate) = plan.pace { rate } else { 1.0 }),
             txn: Method::new(path::TXN, caller.token()),
             next_server: 0,
-            blocked_at: [0; Resource::ALL.len()],
+            blocked_until: [0; Resource::ALL.len()],
             end,
         })
     }
@@ -116,7 +122,8 @@ impl<'a, 'd> Load<'a, 'd> {
     fn write_until(&mut self, end: u64, progress: &mut Progress) -> io::Result<()> {
         let mut now = self.lines.now();
         while now < end && !interrupt::is_requested() {
-            if self.upkeep.sweep_if_due(now, &mut self.lines, &mut self.state) {
+            let is_swept = self.upkeep.sweep_if_due(now, &mut self.lines, &mut self.state);
+            if is_swept {
                 progress.show(self.state.tally.acknowledged);
             }
             if let Some(token) = self.state.token.take() {
@@ -146,9 +153,11 @@ impl<'a, 'd> Load<'a, 'd> {
             let is_answered = !is_sending && self.state.calls == 0;
             let timeout = if is_answered { endpoints.timeout } else { endpoints.call_timeout() };
             let is_silent = now > self.state.progressed_at.max(began) + nanos(timeout);
+            if is_silent || (is_answered && interrupt::is_requested()) {
+                break;
+            }
             // Looking at all slots is too slow for every iteration.
-            let is_delivered = || is_swept && audit::undelivered(&self.state.dataset.slots) == 0;
-            if is_silent || is_answered && (interrupt::is_requested() || is_delivered()) {
+            if is_answered && is_swept && audit::undelivered(&self.state.dataset.slots) == 0 {
                 break;
             }
             self.lines.exchange(now + SWEEP_NS, &mut self.state)?;
@@ -166,80 +175,109 @@ impl<'a, 'd> Load<'a, 'd> {
         }
     }
 
-    /// Sends the writes that are due and can be sent. Returns when the next is due, unless it waits for a reply.
+    /// Sends the writes that are due and can be sent. Returns when the next is due.
     fn send_writes(&mut self, now: u64) -> u64 {
-        let next_due = match self.plan.pace {
+        let mut next_due = NEVER;
+        match self.plan.pace {
             Pace::Rate(_) => {
-                Resource::ALL.map(|resource| self.send_due(resource, now)).into_iter().fold(u64::MAX, u64::min)
+                for resource in Resource::ALL {
+                    next_due = next_due.min(self.send_due(resource, now));
+                }
             }
-            Pace::FlatOut(_) if self.state.is_watch_far_behind() => u64::MAX,
-            Pace::FlatOut(depth) => {
-                while self.state.writes < depth && self.send_write(self.schedule.next(), now) {}
-                u64::MAX
-            }
-        };
-        self.upkeep.renew_lease(self.next_event() / u64::from(EVENTS_PER_LEASE), now, &mut self.lines, &mut self.state);
+            Pace::FlatOut(depth) => self.fill_up(depth, now),
+        }
+        let lease_position = self.position(Resource::Event) / u64::from(EVENTS_PER_LEASE);
+        self.upkeep.renew_lease(lease_position, now, &mut self.lines, &mut self.state);
         next_due
     }
 
+    /// The open loop: sends a resource's writes up to `now`, and records how late the generator was with them. Returns
+    /// when the next is due.
     fn send_due(&mut self, resource: Resource, now: u64) -> u64 {
         loop {
             let due = self.schedule.due(resource);
             if due >= self.end {
-                return u64::MAX;
+                return NEVER;
             }
             if due > now {
                 return due;
             }
-            if !self.send_write(resource, due) {
-                self.blocked_at[resource as usize] = u64::MAX;
-                return u64::MAX;
+            let is_sent = self.try_send(resource, due);
+            let blocked_until = &mut self.blocked_until[resource as usize];
+            if !is_sent {
+                *blocked_until = NEVER;
+                return NEVER;
             }
-            let blocked_at = &mut self.blocked_at[resource as usize];
-            *blocked_at = now.min(*blocked_at);
+            *blocked_until = now.min(*blocked_until);
             if self.state.tally.interval.contains(&due) {
-                self.state.tally.lateness.record(now - due.max(*blocked_at));
+                self.state.tally.lateness.record(now - due.max(*blocked_until));
             }
         }
     }
 
-    /// The position of the next event. It goes on counting where the ring of leases starts again.
-    fn next_event(&self) -> u64 {
-        u64::from(self.plan.events) + self.schedule.sent(Resource::Event)
+    /// The closed loop: sends writes until `depth` are in flight, or the next one must wait.
+    fn fill_up(&mut self, depth: usize, now: u64) {
+        if self.state.is_watch_far_behind() {
+            return;
+        }
+        while self.state.writes < depth {
+            let is_sent = self.try_send(self.schedule.next(), now);
+            if !is_sent {
+                return;
+            }
+        }
+    }
+
+    /// The position of a resource's next write. It goes on counting where the ring of slots starts again. The events
+    /// continue after those with which the store was filled.
+    fn position(&self, resource: Resource) -> u64 {
+        let filled = if resource == Resource::Event { u64::from(self.plan.events) } else { 0 };
+        filled + self.schedule.sent(resource)
     }
 
     /// Sends a resource's next write. Returns `false` if its slot, its lease or all lines must wait for the store.
-    fn send_write(&mut self, resource: Resource, due: u64) -> bool {
-        let position = if resource == Resource::Event { self.next_event() } else { self.schedule.sent(resource) };
+    fn try_send(&mut self, resource: Resource, due: u64) -> bool {
+        let position = self.position(resource);
+        let number = (position % u64::from(self.plan.slots(resource))) as u32;
+        let is_busy = self.state.dataset.slots.of_mut(resource)[number as usize].is_busy;
         let lacks_lease =
             resource == Resource::Event && position / u64::from(EVENTS_PER_LEASE) >= self.state.ready_leases;
-        let number = (position % u64::from(self.plan.slots(resource))) as u32;
+        if is_busy || lacks_lease {
+            return false;
+        }
+        // The API servers take turns, and one whose line is not ready is skipped.
+        for _ in 0..API_SERVERS {
+            self.next_server = (self.next_server + 1) % API_SERVERS;
+            let is_sent = self.try_send_on(self.next_server * RESOURCES + resource as usize, resource, number, due);
+            if is_sent {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Sends the next write of the slot `number`, unless the line is not ready. Like an API server, it changes the key
+    /// only at the revision that it knows, and otherwise reads it.
+    fn try_send_on(&mut self, line: usize, resource: Resource, number: u32, due: u64) -> bool {
+        let Some(mut link) = self.lines.ready(line) else { return false };
         let lease = self.state.dataset.lease_of(resource, number);
         let Dataset { slots, objects, .. } = &mut *self.state.dataset;
         let slot = &mut slots.of_mut(resource)[number as usize];
-        if slot.is_busy || lacks_lease {
-            return false;
-        }
-        for _ in 0..API_SERVERS {
-            self.next_server = (self.next_server + 1) % API_SERVERS;
-            let Some(mut link) = self.lines.ready(self.next_server * RESOURCES + resource as usize) else { continue };
-            let write = slot.writes + 1;
-            let (key, value) = objects.build(resource, number, Stamp { write, due });
-            let (revision, change) = match resource.action(write) {
-                Action::Create => (0, Operation::Put(Put { key, value, lease })),
-                Action::Update => (slot.revision, Operation::Put(Put { key, value, lease })),
-                Action::Delete => (slot.revision, Operation::Delete(Delete(key))),
-            };
-            link.call(&self.txn, Task::Write { resource, slot: number, due }, &mut |out| {
-                let read = Operation::Get(Get(key));
-                TxnRequest::write(out).compare(&HasRevision(key, revision)).success(&change).failure(&read);
-            });
-            slot.is_busy = true;
-            self.state.calls += 1;
-            self.state.writes += 1;
-            self.schedule.advance(resource);
-            return true;
-        }
-        false
+        let write = slot.writes + 1;
+        let (key, value) = objects.build(resource, number, Stamp { write, due });
+        let (revision, change) = match resource.action(write) {
+            Action::Create => (0, Operation::Put(Put { key, value, lease })),
+            Action::Update => (slot.revision, Operation::Put(Put { key, value, lease })),
+            Action::Delete => (slot.revision, Operation::Delete(Delete(key))),
+        };
+        link.call(&self.txn, Task::Write { resource, slot: number, due }, &mut |out| {
+            let read = Operation::Get(Get(key));
+            TxnRequest::write(out).compare(&HasRevision(key, revision)).success(&change).failure(&read);
+        });
+        slot.is_busy = true;
+        self.state.calls += 1;
+        self.state.writes += 1;
+        self.schedule.advance(resource);
+        true
     }
 }

@@ -1,8 +1,8 @@
-//! Keeps the standby files ready for a start on a full disk (C-41a).
+//! Keeps the restart files ready for a start on a full disk (C-41a).
 
 use base::caution;
 use base::cautions::{self, Caution};
-use base::disk::{Disk, DiskReserve, Standbys};
+use base::disk::{Disk, DiskReserve, RestartFiles};
 use base::time::{Span, Time};
 use engine::node::{start_history, text_file};
 use storage::space::Space;
@@ -12,21 +12,22 @@ use storage::wal::Wal;
 const CHECK_INTERVAL: Span = Span::secs(1);
 const RETRY_INTERVAL: Span = Span::secs(60);
 
-pub(super) struct StandbyKeeper {
+pub(super) struct RestartFileKeeper {
     disk: Disk,
     reserve: DiskReserve,
-    standbys: [Standbys; 2],
+    restart_files: [RestartFiles; 2],
     /// The time of the next check, once there has been one.
     due: Option<Time>,
     /// Whether the last check has failed.
     has_failed: bool,
 }
 
-impl StandbyKeeper {
-    pub(super) fn new(space: &Space, wal: &Wal) -> StandbyKeeper {
-        let standbys = [text_file::standbys(space.dir(), start_history::NAME), wal.preparer().standbys()];
+impl RestartFileKeeper {
+    pub(super) fn new(space: &Space, wal: &Wal) -> RestartFileKeeper {
+        let restart_files =
+            [text_file::restart_files(space.dir(), start_history::NAME), wal.preparer().restart_files()];
         let reserve = space.log_reserve().clone();
-        StandbyKeeper { disk: space.disk().clone(), reserve, standbys, due: None, has_failed: false }
+        RestartFileKeeper { disk: space.disk().clone(), reserve, restart_files, due: None, has_failed: false }
     }
 
     /// Checks at once, unless the last check has failed. A failure may take long, and would be repeated.
@@ -41,17 +42,17 @@ impl StandbyKeeper {
         if self.due.is_some_and(|due| now < due) {
             return;
         }
-        let result = self.standbys.iter().try_for_each(|standbys| {
-            standbys.provide(&self.disk, Some(&self.reserve))?;
-            self.due.map_or_else(|| standbys.fill_holes(&self.disk), |_| Ok(()))
+        let result = self.restart_files.iter().try_for_each(|restart_files| {
+            restart_files.provide(&self.disk, Some(&self.reserve))?;
+            self.due.map_or_else(|| restart_files.fill_holes(&self.disk), |_| Ok(()))
         });
         self.due = Some(now + if result.is_ok() { CHECK_INTERVAL } else { RETRY_INTERVAL });
         let had_failed = std::mem::replace(&mut self.has_failed, result.is_err());
         match result {
-            Ok(()) => cautions::clear(Caution::NoStandbys),
+            Ok(()) => cautions::clear(Caution::NoRestartFiles),
             Err(_) if had_failed => {}
             Err(error) => caution!(
-                NoStandbys,
+                NoRestartFiles,
                 "cannot allocate the standby files in the data directory: {error}. A start on a full disk may fail"
             ),
         }
@@ -68,8 +69,8 @@ mod tests {
         let path = directory.path().join("reserve-starts-1");
         let disk = Disk::real();
         let reserve = DiskReserve::open(&disk, directory.path().join("reserve")).expect("it need not exist");
-        let standbys = ["starts", "segment"].map(|name| Standbys::new(directory.path(), name, 4096));
-        let mut keeper = StandbyKeeper { disk, reserve, standbys, due: None, has_failed: false };
+        let restart_files = ["starts", "segment"].map(|name| RestartFiles::new(directory.path(), name, 4096));
+        let mut keeper = RestartFileKeeper { disk, reserve, restart_files, due: None, has_failed: false };
         std::fs::create_dir(&path).expect("the name is free");
         keeper.check_now(Time(0));
         std::fs::remove_dir(&path).expect("the check has failed on it");

@@ -1,0 +1,111 @@
+//! An operation in the form in which the driver keeps it, with the rules by which its attempts are repeated.
+
+use std::time::Duration;
+
+use protocol::ClusterId;
+use protocol::command::Command;
+use protocol::request::{ReadMode, Request, RequestHeader};
+
+use super::clusters::Scope;
+use crate::error::Error;
+use crate::limits::FRAME_BYTES_MAX;
+use crate::machine::{EndpointId, Kind, Number, Pace};
+use crate::pipeline::Submission;
+
+/// An operation that is ready for [`Driver::submit`](super::Driver::submit). Any thread can prepare it.
+#[derive(Debug)]
+pub(crate) struct Encoded {
+    pub(super) operation: Operation,
+    pub(super) kind: Kind,
+    pub(super) pace: Pace,
+    /// The number under which this write has failed with an unknown outcome before.
+    pub(super) resumes: Option<Number>,
+    pub(crate) only: Option<EndpointId>,
+    pub(super) timeout: Option<Duration>,
+}
+
+/// A submitted operation, kept in encoded form for retries.
+#[derive(Debug)]
+pub(super) struct Operation {
+    pub(super) frame: Vec<u8>,
+    pub(super) read_mode: ReadMode,
+    pub(super) explain: bool,
+    pub(super) scope: Scope,
+}
+
+impl Encoded {
+    /// Returns the size of the request's frame. Fails if no node would accept it.
+    pub(crate) fn measure(request: &Request<'_>) -> Result<usize, Error> {
+        match request.encoded_len() {
+            bytes @ ..=FRAME_BYTES_MAX => Ok(bytes),
+            bytes => Err(Error::too_long(bytes, FRAME_BYTES_MAX)),
+        }
+    }
+
+    /// Encodes a request that has passed [`Self::measure`] into the buffer `frame`.
+    pub(crate) fn new(submission: &Submission<'_>, mut frame: Vec<u8>) -> Self {
+        let Submission { token: _, request, read_mode, repeatable, only, timeout, explain } = *submission;
+        frame.clear();
+        request.encode(&RequestHeader { read_mode, ..RequestHeader::default() }, &mut frame);
+        let kind = kind_of(&request, repeatable);
+        let pace = pace_of(&request, repeatable);
+        let is_cluster_read = kind == Kind::Read && request != Request::Status && read_mode != ReadMode::Local;
+        let scope = if is_cluster_read || matches!(request, Request::Write(_)) { Scope::Data } else { Scope::Node };
+        let operation = Operation { frame, read_mode, explain, scope };
+        Self { operation, kind, pace, resumes: None, only, timeout }
+    }
+
+    /// Makes a write go on under the number of its earlier attempts, if it has one.
+    pub(crate) fn resuming(self, resumes: Option<Number>) -> Self {
+        Self { resumes, ..self }
+    }
+
+    /// Keeps the operation from being sent to any other cluster. The id 0 allows all.
+    pub(crate) fn bound_to(mut self, cluster: ClusterId) -> Self {
+        if cluster != ClusterId(0) {
+            self.operation.scope = Scope::Cluster(cluster);
+        }
+        self
+    }
+}
+
+/// `repeatable` is the caller's promise that a write may be executed twice.
+fn kind_of(request: &Request<'_>, repeatable: bool) -> Kind {
+    match request {
+        Request::Write(Command::QueryOutcome { .. }) => Kind::Repeatable,
+        Request::Write(_) if repeatable => Kind::Repeatable,
+        Request::Write(_) => Kind::Write,
+        Request::Get { .. }
+        | Request::GetEnd { .. }
+        | Request::Leases { .. }
+        | Request::Scan(_)
+        | Request::ScanWithExpiry(_)
+        | Request::ScanToLimit { .. }
+        | Request::ScanAt { .. }
+        | Request::Versions { .. }
+        | Request::VersionsWithStamps { .. }
+        | Request::RevisionAt { .. }
+        | Request::Revisions(_)
+        | Request::Differences(_)
+        | Request::NextDifference(_)
+        | Request::History
+        | Request::ReadTransaction(_)
+        | Request::CloseView(_)
+        | Request::Users
+        | Request::Roles
+        | Request::Status => Kind::Read,
+        _ => Kind::Repeatable,
+    }
+}
+
+fn pace_of(request: &Request<'_>, repeatable: bool) -> Pace {
+    match request {
+        Request::Write(Command::OpenLease { .. } | Command::KeepLeases(_) | Command::CloseLease { .. })
+            if repeatable =>
+        {
+            Pace::Urgent
+        }
+        Request::Write(Command::QueryOutcome { .. }) => Pace::Timed,
+        _ => Pace::Usual,
+    }
+}
