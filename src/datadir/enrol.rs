@@ -221,7 +221,7 @@ fn decide(
             advertised: flags.advertised.clone(),
             alias: flags.alias.clone(),
             is_on_loopback: flags.is_on_loopback,
-            is_takeover: false,
+            are_founders_imported: false,
             others,
             token: flags.token(),
         },

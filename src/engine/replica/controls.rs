@@ -8,7 +8,7 @@ use protocol::{EntryId, LogTime, NodeId};
 
 use super::apply::Digests;
 use super::{
-    Change, ClockRecord, FrozenLeader, LastCopy, NotChanged, Phase, ProcessMemory, ReadsBy, Replica, Retention,
+    Change, ClockRecord, LastCopy, NotChanged, Phase, ProcessMemory, ReadOnlyLeader, ReadsBy, Replica, Retention,
 };
 
 impl Replica {
@@ -38,10 +38,10 @@ impl Replica {
         self.local.rules.set_level_held(is_held);
     }
 
-    /// Begins or ends a freeze (C-314), which the caller has stored. A node without a cluster ignores it.
-    pub fn set_frozen(&mut self, is_frozen: bool) {
+    /// Begins or ends the read-only mode (C-314), which the caller has stored. A node without a cluster ignores it.
+    pub fn set_read_only(&mut self, is_read_only: bool) {
         let Phase::Member(member) = &mut self.phase else { return };
-        self.local.rules.set_read_only(is_frozen, member.raft_mut());
+        self.local.rules.set_read_only(is_read_only, member.raft_mut());
         self.local.chores.note_change();
         self.local.names_changed = true;
     }
@@ -55,15 +55,15 @@ impl Replica {
         self.member().map_or(Span::ZERO, |member| member.leadership().sync_timeout(&self.local.settings))
     }
 
-    /// Describes this node if it is a frozen leader. With `seals`, it first appends an entry behind all writes.
-    pub fn frozen_leader(&mut self, now: Time, seals: bool) -> Option<FrozenLeader> {
+    /// Describes this node if it is a read-only leader. With `seals`, it first appends an entry behind all writes.
+    pub fn read_only_leader(&mut self, now: Time, seals: bool) -> Option<ReadOnlyLeader> {
         let Phase::Member(member) = &mut self.phase else { return None };
         let mut appender = appender!(member.raft_mut(), self.local);
         if !appender.rules.is_read_only() || !appender.raft.is_leader() {
             return None;
         }
         self.local.chores.note_change();
-        Some(FrozenLeader {
+        Some(ReadOnlyLeader {
             term: appender.raft.term(),
             seal: seals.then(|| appender.seal(now)).flatten().map(|id| id.index),
             applied: appender.store.applied(),

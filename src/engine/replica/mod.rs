@@ -82,8 +82,8 @@ pub(crate) use formation::{is_known_by_url, lacks_start};
 pub use history::Retention;
 pub use interface::{
     BucketAction, BucketAnswer, BucketObject, BucketRequest, Called, Change, ClockRecord, Completion, ConditionChange,
-    ConnectionId, Control, Credential, Effect, Effects, Enrolment, EpochState, FetchSnapshot, FrozenLeader, Holder,
-    InitialFlags, Input, Intent, Mark, MemberChange, NotChanged, NotLed, NotTaken, PairCondition, PeerMessage,
+    ConnectionId, Control, Credential, Effect, Effects, Enrolment, EpochState, FetchSnapshot, Holder, InitialFlags,
+    Input, Intent, Mark, MemberChange, NotChanged, NotLed, NotTaken, PairCondition, PeerMessage, ReadOnlyLeader,
     RecentChanges, Recovered, ReplyTo, Request, Seen, Settings, SnapshotFile, SpaceLimits, Stop, TakeSnapshot, Token,
     WriteResult, awaits_promotion, is_listed_as_learner, peer_addresses,
 };

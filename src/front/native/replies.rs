@@ -244,7 +244,7 @@ fn leader_transfer(out: &mut Vec<u8>, request: RequestId, result: Result<NodeId,
         Err(NotLed::Unfit) => {
             "the member cannot lead now: it has not responded recently, is behind, stalled or stopping, or is short of disk space or memory"
         }
-        Err(NotLed::AcrossFreeze) => {
+        Err(NotLed::OtherMode) => {
             "only some members are frozen, so the leader chooses no successor: run `raftkv move cancel`, or name a member"
         }
         Err(NotLed::Busy) => "another leadership transfer is in progress",
@@ -283,7 +283,7 @@ fn member_change(out: &mut Vec<u8>, request: RequestId, result: Result<(), NotCh
         Err(NotChanged::OtherDisk) => {
             "the node now has a different data directory: check the member list and try again"
         }
-        Err(NotChanged::Frozen) => {
+        Err(NotChanged::ReadOnly) => {
             "a frozen cluster admits no member or data directory: run `raftkv move cancel` first"
         }
         Err(NotChanged::LevelHeld) => {

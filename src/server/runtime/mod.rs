@@ -179,8 +179,8 @@ fn start(mut config: Config, hooks: &Hooks) -> Result<Server, StartError> {
     let diagnostics_readers = [store.reader(), store.reader()];
     let mut settings =
         config.of_replica(incarnation, &starts, formation, former, place, system::random).map_err(cannot_start)?;
-    settings.initial_flags.is_takeover = takeover.is_some();
-    let outset = Outset::of(&settings).map(|outset| if takeover.is_some() { outset.in_takeover() } else { outset });
+    settings.initial_flags.are_founders_imported = takeover.is_some();
+    let outset = Outset::of(&settings).map(|outset| if takeover.is_some() { outset.after_import() } else { outset });
     let committed = recovered.log.commit.max(recovered.log.applied.id.index);
     let found_log = FoundLog { committed, last: recovered.log.last.id, written_ms };
     let mut replica = Replica::new(now, settings, recovered, store);
@@ -196,7 +196,7 @@ fn start(mut config: Config, hooks: &Hooks) -> Result<Server, StartError> {
     let passwords = Arc::new(Passwords::new(process.published.clone(), process.live.logs.clone()));
     let reporter = Arc::new(Reporter::new(process.clone(), witness.clone(), found_log));
     // A stored freeze must be in force before the first batch, in which this node could already lead (C-314).
-    replica.set_frozen(process.freeze.id().is_some());
+    replica.set_read_only(process.freeze.id().is_some());
     process.events.add(::diagnostics::EventKind::Other, format!("node {} started", process.config.id));
     let snapshot_options = SnapshotOptions {
         taker: Taker { node: process.config.id, incarnation },

@@ -220,7 +220,7 @@ impl World {
                 _ => false,
             };
             if replica.raft().is_some() && replica.is_read_only() != is_frozen {
-                replica.set_frozen(is_frozen);
+                replica.set_read_only(is_frozen);
                 self.wake(id, now);
             }
         }

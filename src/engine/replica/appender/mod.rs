@@ -9,7 +9,7 @@ mod clock;
 mod downtime;
 mod expiry;
 mod feature_level;
-mod freeze;
+mod read_only;
 
 use kv::Store;
 use raft::Raft;

@@ -44,7 +44,7 @@ impl Formation {
                 format!("listening for {} s, in case a cluster has a member at {own}", SOLE_FOUNDER_LISTENS_MS / 1000)
             }
             Some(_) if missing.is_empty() => "all founders are connected".to_owned(),
-            Some(enrolled) if enrolled.flags.is_takeover => {
+            Some(enrolled) if enrolled.flags.are_founders_imported => {
                 format!("all {founders} founders are needed; waiting for {}. {END_THE_MOVE}", missing.join(", "))
             }
             Some(enrolled) => {

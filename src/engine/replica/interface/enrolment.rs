@@ -55,8 +55,8 @@ pub struct InitialFlags {
     pub token: Option<Token>,
     /// The node can only be a member of a cluster on this one host (C-135).
     pub is_on_loopback: bool,
-    /// The data directory still has the files of a frozen etcd, whose members outrank these flags (C-211).
-    pub is_takeover: bool,
+    /// The data directory still has the files that its data was imported from, whose members outrank these flags (C-211).
+    pub are_founders_imported: bool,
 }
 
 /// The checksum of `--initial-cluster-token`. It tells clusters apart, and is no secret.

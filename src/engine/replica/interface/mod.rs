@@ -18,8 +18,8 @@ pub use inputs::{Change, Input, MemberChange, NotTaken, Request, SpaceLimits};
 pub use listing::{awaits_promotion, is_listed_as_learner, peer_addresses};
 pub use messages::{Control, PeerMessage};
 pub use outputs::{
-    Called, Completion, ConditionChange, Effect, Effects, FetchSnapshot, FrozenLeader, Mark, NotChanged, NotLed, Stop,
-    TakeSnapshot, WriteResult,
+    Called, Completion, ConditionChange, Effect, Effects, FetchSnapshot, Mark, NotChanged, NotLed, ReadOnlyLeader,
+    Stop, TakeSnapshot, WriteResult,
 };
 pub use recent_changes::RecentChanges;
 pub use requester::{ConnectionId, ReplyTo};

@@ -270,8 +270,8 @@ pub enum NotChanged {
     Busy,
     /// The change needs a higher feature level, and the leader has `cluster-level = hold`.
     LevelHeld,
-    /// The new disk would not know of the freeze (C-314).
-    Frozen,
+    /// The new disk would not know of the read-only mode (C-314).
+    ReadOnly,
     /// A majority of the resulting voters is not connected and up to date.
     NoQuorum,
     /// This other member already uses one of the addresses.
@@ -299,8 +299,8 @@ pub enum NotLed {
     NoMember,
     /// The target has not responded recently, is behind, or is short of disk space or memory.
     Unfit,
-    /// No member was named, and those that could lead are on the other side of a freeze (C-314).
-    AcrossFreeze,
+    /// No member was named, and those that could lead are read-only while the leader is not, or the reverse (C-314).
+    OtherMode,
     /// This node has just been elected, and does not know yet which members can lead.
     TooEarly,
     /// Another transfer or change is in progress.
@@ -446,14 +446,14 @@ fn drain<'a, T>(list: &mut Vec<T>, effect: impl FnMut(T) -> Effect<'a>, handle: 
     }
 }
 
-/// A leader that is frozen (C-314).
+/// A leader in read-only mode (C-314).
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct FrozenLeader {
+pub struct ReadOnlyLeader {
     pub term: protocol::Term,
     /// The entry that it has just appended behind all writes.
     pub seal: Option<Index>,
     pub applied: Index,
-    /// A key or a lease has expired before the freeze, and is not removed yet.
+    /// A key or a lease has expired before that mode began, and is not removed yet.
     pub has_overdue: bool,
     /// The members of its newest configuration, with their disk ids.
     pub members: Vec<(NodeId, protocol::Incarnation)>,

@@ -191,7 +191,7 @@ fn choose_target(
         }
         // Only the read-only mode keeps a voter that can succeed from being a successor.
         if successors.is_empty() && raft.peers().iter().any(|peer| succession.can_succeed(peer)) {
-            return Err(NotLed::AcrossFreeze);
+            return Err(NotLed::OtherMode);
         }
     }
     Err(if states.awaits_first_replies(now, raft) { NotLed::TooEarly } else { NotLed::Unfit })

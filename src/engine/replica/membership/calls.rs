@@ -294,7 +294,7 @@ fn call_error(why: NotChanged) -> CallError {
     match why {
         NotChanged::NotLeader(_) | NotChanged::Forming => CallError::NoLeader,
         NotChanged::NoMember | NotChanged::OtherDisk | NotChanged::Removed => CallError::NotFound,
-        NotChanged::IsHere | NotChanged::Busy | NotChanged::Frozen => CallError::Busy,
+        NotChanged::IsHere | NotChanged::Busy | NotChanged::ReadOnly => CallError::Busy,
         NotChanged::LevelHeld => CallError::Version,
         NotChanged::NoQuorum => CallError::Unhealthy,
         NotChanged::Taken(_) => CallError::UrlsTaken,

@@ -25,7 +25,7 @@ pub fn change_members(
     let Some(next) = changed(current, &change.change)? else { return Ok(None) };
     if let MemberChange::Admit { member, .. } = &change.change {
         if appender.rules.is_read_only() {
-            return Err(NotChanged::Frozen);
+            return Err(NotChanged::ReadOnly);
         }
         if current.member(member.id).is_some_and(|known| appender.formation.is_disk_connected(known)) {
             return Err(NotChanged::IsHere);

@@ -74,7 +74,8 @@ pub enum Outset {
     Alone,
     /// The node needs other founders, or a MemberAdd.
     AwaitsOthers,
-    /// The node has taken over from etcd, and the other members may be restarted only after its start has ended.
+    /// The node has imported the data of a store that the other members still run. They may be restarted only after its
+    /// start has ended.
     AwaitsSwap,
     /// A leader has called the node, and should admit it within this time.
     Called(Span),
@@ -136,8 +137,8 @@ impl Outset {
         })
     }
 
-    /// The outset of the same node if it has converted etcd's data. No leader can call it, but etcd's members do.
-    pub fn in_takeover(self) -> Outset {
+    /// The outset of the same node if it has imported its data. No leader can call it, but the members of the old store do.
+    pub fn after_import(self) -> Outset {
         if self == Outset::AwaitsOthers { Outset::AwaitsSwap } else { self }
     }
 

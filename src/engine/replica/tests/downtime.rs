@@ -115,9 +115,9 @@ fn an_outage_raises_no_level_under_a_hold_or_without_every_member_c366() {
 }
 
 #[test]
-fn nothing_is_counted_in_a_freeze_c366() {
+fn nothing_is_counted_in_read_only_mode_c366() {
     let mut rig = Rig::with_expiring_keys(true);
-    rig.replicas.iter_mut().for_each(|replica| replica.set_frozen(true));
+    rig.replicas.iter_mut().for_each(|replica| replica.set_read_only(true));
     rig.interrupt(OUTAGE);
     rig.assert_uncounted();
 }

@@ -73,7 +73,7 @@ fn a_leader_with_a_hung_disk_chooses_by_priority() {
 #[test]
 fn service_comes_before_priority_at_a_stop() {
     let faults: [fn(&mut Rig); 4] = [
-        |rig| rig.replicas[1].set_frozen(true),
+        |rig| rig.replicas[1].set_read_only(true),
         |rig| rig.replicas[1].set_reachable(false),
         |rig| _ = rig.sync_times.insert(1, SLOW_SYNC),
         |rig| rig.disconnect([1, 4]),
@@ -262,12 +262,12 @@ fn a_node_that_would_cut_off_another_voter_does_not_get_the_role() {
 }
 
 #[test]
-fn a_frozen_leader_yields_only_to_a_thawed_majority_c314() {
+fn a_read_only_leader_yields_only_to_a_writable_majority_c314() {
     let mut rig = Rig::with_priorities(&[50, 90, 50]);
-    [0, 2].into_iter().for_each(|node| rig.replicas[node].set_frozen(true));
-    assert!(rig.stays_with(0), "node 1 may be a copy from before the freeze");
+    [0, 2].into_iter().for_each(|node| rig.replicas[node].set_read_only(true));
+    assert!(rig.stays_with(0), "node 1 may be a copy from before the read-only mode");
 
-    rig.replicas[2].set_frozen(false);
+    rig.replicas[2].set_read_only(false);
     rig.pass_ms(200);
     rig.forget_report(2);
     assert!(rig.stays_with(0), "silence is no report");
@@ -278,13 +278,13 @@ fn a_frozen_leader_yields_only_to_a_thawed_majority_c314() {
 }
 
 #[test]
-fn a_stop_keeps_the_role_on_its_side_of_a_freeze_c314() {
-    let successor = |frozen: &[usize]| {
+fn a_stop_keeps_the_role_on_its_side_of_the_read_only_mode_c314() {
+    let successor = |read_only: &[usize]| {
         let mut rig = Rig::with_priorities(&[90, 90, 0]);
-        frozen.iter().for_each(|node| rig.replicas[*node].set_frozen(true));
+        read_only.iter().for_each(|node| rig.replicas[*node].set_read_only(true));
         rig.successor_at_stop()
     };
-    assert_eq!(successor(&[0, 2]), Some(2), "node 1 may be a copy from before the freeze");
+    assert_eq!(successor(&[0, 2]), Some(2), "node 1 may be a copy from before the read-only mode");
     assert_eq!(successor(&[0, 1]), Some(1));
     assert_eq!(successor(&[0]), Some(1));
     assert_eq!(successor(&[1]), Some(2));
@@ -292,11 +292,11 @@ fn a_stop_keeps_the_role_on_its_side_of_a_freeze_c314() {
 }
 
 #[test]
-fn a_frozen_leader_prefers_a_frozen_voter_to_a_silent_one_and_that_to_a_thawed_one_c314() {
-    let successor = |is_other_frozen| {
+fn a_read_only_leader_prefers_a_read_only_voter_to_a_silent_one_and_that_to_a_writable_one_c314() {
+    let successor = |is_other_read_only| {
         let mut rig = Rig::with_priorities(&[50, 50, 50]);
-        rig.replicas[0].set_frozen(true);
-        rig.replicas[2].set_frozen(is_other_frozen);
+        rig.replicas[0].set_read_only(true);
+        rig.replicas[2].set_read_only(is_other_read_only);
         rig.pass_ms(200);
         rig.forget_report(1);
         rig.successor_at_stop()
@@ -305,13 +305,13 @@ fn a_frozen_leader_prefers_a_frozen_voter_to_a_silent_one_and_that_to_a_thawed_o
 }
 
 #[test]
-fn a_request_says_that_a_freeze_leaves_no_successor_c314() {
+fn a_request_says_that_read_only_mode_leaves_no_successor_c314() {
     let mut rig = Rig::with_priorities(&[50, 50, 50]);
-    [1, 2].into_iter().for_each(|node| rig.replicas[node].set_frozen(true));
+    [1, 2].into_iter().for_each(|node| rig.replicas[node].set_read_only(true));
     rig.pass_ms(200);
     rig.ask(0, Request::Lead { reply_to: reply_to(1), member: None });
     rig.pass_ms(2_000);
-    assert_eq!(rig.take_done(), [Completion::Led { reply_to: reply_to(1), result: Err(NotLed::AcrossFreeze) }]);
+    assert_eq!(rig.take_done(), [Completion::Led { reply_to: reply_to(1), result: Err(NotLed::OtherMode) }]);
 }
 
 #[test]

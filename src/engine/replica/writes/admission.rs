@@ -52,7 +52,7 @@ impl Checks<'_> {
     ) -> Result<EntryId, Diversion> {
         let proposal = &write.proposal;
         self.check_forwarded_term(write.reply_to)?;
-        self.check_freeze(proposal)?;
+        self.check_read_only(proposal)?;
         divert_if(access::must_wait_for_permissions(proposal, self.users, &self.appender), Diversion::Block)?;
         divert_if(Command::keeps_leases(&proposal.body), Diversion::Renew)?;
         divert_if(self.memory.must_delay(write, self.appender.raft), Diversion::Delay)?;
@@ -82,12 +82,12 @@ impl Checks<'_> {
     }
 
     #[inline]
-    fn check_freeze(&self, proposal: &Proposal) -> Result<(), Diversion> {
+    fn check_read_only(&self, proposal: &Proposal) -> Result<(), Diversion> {
         if !self.appender.rules.is_read_only() || !self.appender.raft.is_leader() {
             return Ok(());
         }
         divert_if(self.appender.is_new_leader(), Diversion::Block)?;
-        divert_if(!self.appender.passes_freeze(proposal), refusal(Reason::Frozen))
+        divert_if(!self.appender.passes_read_only(proposal), refusal(Reason::Frozen))
     }
 
     #[inline]

@@ -152,7 +152,7 @@ pub fn move_leader(context: &mut Context<'_>, request: &[u8], work: &mut Work, r
     match work.operation.result(start)? {
         Operation::Transferred(Ok(_)) => {}
         Operation::Transferred(Err(NotLed::NotLeader(_))) => return Err(Status::NOT_LEADER.into()),
-        Operation::Transferred(Err(NotLed::NoMember | NotLed::Unfit | NotLed::AcrossFreeze)) => {
+        Operation::Transferred(Err(NotLed::NoMember | NotLed::Unfit | NotLed::OtherMode)) => {
             return Err(Status::BAD_TRANSFEREE.into());
         }
         other => return Err(other.failure()),

@@ -68,8 +68,8 @@ pub(super) fn carry_out(
     let id = freeze.id();
     // Every step does this, because an earlier one may not have reached the raft thread.
     let apply = move |replica: &mut Replica| {
-        replica.set_frozen(is_frozen);
-        let leader = replica.frozen_leader(system::now(), step == FreezeStep::Seal).map(|leader| FrozenLeader {
+        replica.set_read_only(is_frozen);
+        let leader = replica.read_only_leader(system::now(), step == FreezeStep::Seal).map(|leader| FrozenLeader {
             term: leader.term.0,
             seal: leader.seal.map(|index| index.0),
             applied: leader.applied.0,

@@ -130,7 +130,7 @@ impl World {
     fn freeze(&mut self, id: u32) {
         // The simulated Redis client does not know the answer of a frozen node.
         let is_on = self.random.chance(TURNED_ON) && !self.profile.redis;
-        self.operate(id, |replica, _| replica.set_frozen(is_on));
+        self.operate(id, |replica, _| replica.set_read_only(is_on));
     }
 
     /// Names a bucket that does not exist. The operator then repeats the right name until a leader accepts it.

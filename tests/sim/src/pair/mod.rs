@@ -161,7 +161,7 @@ impl World {
             self.operate(id, |replica, _| {
                 replica.set_reachable(true);
                 if replica.is_read_only() {
-                    replica.set_frozen(false);
+                    replica.set_read_only(false);
                 }
             });
             if needs_operator {

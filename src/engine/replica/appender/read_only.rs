@@ -1,4 +1,4 @@
-//! The entries that a frozen leader still appends, and the one that seals a freeze (C-314).
+//! The entries that a read-only leader still appends, and the one that seals that mode (C-314).
 
 use base::time::Time;
 use protocol::command::Command;
@@ -12,7 +12,7 @@ use super::Appender;
 impl Appender<'_> {
     /// Whether the write cannot change a key, a lease or a user. The leader must have applied the earlier terms.
     #[cold]
-    pub fn passes_freeze(&self, proposal: &Proposal) -> bool {
+    pub fn passes_read_only(&self, proposal: &Proposal) -> bool {
         let Ok(command) = Command::decode(&proposal.body) else { return false };
         match command {
             Command::OpenSession | Command::OfferSession | Command::KeepAlive | Command::QueryOutcome { .. } => true,
@@ -29,7 +29,7 @@ impl Appender<'_> {
         }
     }
 
-    /// Frozen leader only: appends an entry behind all writes. It removes what has expired before the freeze.
+    /// Read-only leader only: appends an entry behind all writes. It removes what has expired before that mode began.
     pub fn seal(&mut self, now: Time) -> Option<EntryId> {
         if self.has_overdue(now) {
             return self.append_time_entry(now).then(|| self.raft.last());
