@@ -66,7 +66,10 @@ pub struct PairReport {
 impl Pairing {
     /// Returns the ticket of the present epoch, if the cluster is armed.
     pub fn ticket(&self) -> Option<Ticket> {
-        let witness = self.witness.as_ref().filter(|_| self.is_armed)?;
+        if !self.is_armed {
+            return None;
+        }
+        let witness = self.witness.as_ref()?;
         Some(Ticket { witness: witness.id, epoch: self.epoch })
     }
 

@@ -104,7 +104,10 @@ pub(crate) fn unconfirmed(nodes: &[Node], known: &[Finding]) -> Option<Finding> 
     let is_in_doubt = PairStatus::of(nodes).is_some_and(|pair| pair.voters == 2 && !pair.fails_over);
     let is_explained = known.iter().any(|finding| !finding.kind.is_warning());
     let text = "the nodes have not both confirmed that they could take over";
-    (is_in_doubt && !is_explained).then(|| Finding::new(Kind::NoFailover, text))
+    if !is_in_doubt || is_explained {
+        return None;
+    }
+    Some(Finding::new(Kind::NoFailover, text))
 }
 
 #[cfg(test)]

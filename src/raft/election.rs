@@ -10,7 +10,8 @@ use crate::liveness::backoff::Backoff;
 use crate::safety::{pair, rollbacks, short_copy};
 use crate::{Answer, Campaign, Follower, Leader, Raft, Role, quorum};
 
-/// C-15: the delay per rank before an early PreVote (see [`Raft::start_early`]). `RANK_SPREAD` adds jitter to separate nodes of equal rank.
+/// C-15: the delay per rank before an early PreVote (see [`Raft::start_early`]). `RANK_SPREAD` adds jitter to separate
+/// nodes of equal rank.
 const RANK_STEP: Span = Span::millis(15);
 const RANK_SPREAD: Span = Span::millis(5);
 /// C-15: a failed early PreVote is retried after a random delay in this range, at most `RETRIES` times.
@@ -18,8 +19,8 @@ const RETRY: (Span, Span) = (Span::millis(50), Span::millis(100));
 const RETRIES: u32 = 3;
 /// C-15: a node that grants a PreVote delays its own by at least this much.
 const GRANT_POSTPONES: Span = Span::millis(50);
-/// C-15: how long an early PreVote waits after the read lease stops blocking this node's vote (C-14). The other nodes may be blocked for
-/// slightly longer, and would refuse the PreVote.
+/// C-15: how long an early PreVote waits after the read lease stops blocking this node's vote (C-14). The other nodes
+/// may be blocked for slightly longer, and would refuse the PreVote.
 const PROMISES_SPREAD: Span = Span::millis(2);
 
 /// The timers that outlast a role.
@@ -101,8 +102,9 @@ impl Raft {
         self.timers.election = now + delay + self.random.span(min, min.times(2));
     }
 
-    /// Picks how long to wait for the leader's next message: 1 to 1.5 times the minimum election timeout. The lower bound ensures that leader
-    /// stickiness has expired when the first node campaigns. The range is narrower than after a lost campaign, but ties are still rare.
+    /// Picks how long to wait for the leader's next message: 1 to 1.5 times the minimum election timeout. The lower
+    /// bound ensures that leader stickiness has expired when the first node campaigns. The range is narrower than after
+    /// a lost campaign, but ties are still rare.
     fn draw_leader_timeout(&mut self, now: Time) {
         let min = self.settings.tuning.election_timeout_min;
         self.timers.election = now + self.random.span(min, min.times(3).half());
@@ -137,7 +139,8 @@ impl Raft {
     fn pre_campaign(&mut self, now: Time) {
         self.refuse_all_reads();
         self.draw_election_timeout(now);
-        // An unanswered early PreVote is retried soon. Any other PreVote is retried after the ordinary election timeout.
+        // An unanswered early PreVote is retried soon. Any other PreVote is retried after the ordinary election
+        // timeout.
         self.timers.early = match self.timers.early {
             Some(Early { at, retries }) if now >= at && retries > 0 => {
                 Some(Early { at: now + self.random.span(RETRY.0, RETRY.1), retries: retries - 1 })
@@ -170,8 +173,8 @@ impl Raft {
         }
     }
 
-    /// Starts an election in the next term. The vote requests wait for the append that stores the term and this node's vote (C-7).
-    /// `is_transfer` means that the leader requested the election, so the voters ignore leader stickiness.
+    /// Starts an election in the next term. The vote requests wait for the append that stores the term and this node's
+    /// vote (C-7). `is_transfer` means that the leader requested the election, so the voters ignore leader stickiness.
     pub(super) fn campaign(&mut self, now: Time, is_transfer: bool) {
         self.refuse_all_reads();
         let term = self.hard_state.term.next();
@@ -187,7 +190,8 @@ impl Raft {
         }
     }
 
-    /// Repeats the vote request once per heartbeat interval to voters that have not answered, in case a request or reply was lost.
+    /// Repeats the vote request once per heartbeat interval to voters that have not answered, in case a request or
+    /// reply was lost.
     fn ask_again(&mut self, now: Time) {
         let heartbeat = self.settings.tuning.heartbeat;
         if !matches!(&self.role, Role::Candidate(campaign) if now >= campaign.ask_again) {
@@ -223,8 +227,9 @@ impl Raft {
         }
     }
 
-    /// Handles a PreVote reply. `term` comes from the envelope; if the PreVote is granted, it is the term that this node asked for. PreVote
-    /// replies and vote replies are different message kinds, so neither can be counted as the other (T-15).
+    /// Handles a PreVote reply. `term` comes from the envelope; if the PreVote is granted, it is the term that this
+    /// node asked for. PreVote replies and vote replies are different message kinds, so neither can be counted as the
+    /// other (T-15).
     pub(super) fn pre_vote_answered(&mut self, now: Time, from: NodeId, term: Term, granted: bool) {
         let Role::PreCandidate(campaign) = &mut self.role else { return };
         let is_for_other_term = granted && term != self.hard_state.term.next();
@@ -302,7 +307,8 @@ impl Raft {
         let leader = Leader::new(now, self);
         self.role = Role::Leader(leader);
         self.reconfigure(now);
-        // Entries of older terms are committed only together with a later entry of the current term (paper section 5.4.2).
+        // Entries of older terms are committed only together with a later entry of the current term (paper section
+        // 5.4.2).
         self.append_noop(now, is_transfer);
     }
 
@@ -349,7 +355,8 @@ impl Raft {
         self.boot_early(now);
     }
 
-    /// Schedules an early PreVote once a quorum is connected, if no leader has contacted this node since it started (C-15).
+    /// Schedules an early PreVote once a quorum is connected, if no leader has contacted this node since it started
+    /// (C-15).
     pub(super) fn boot_early(&mut self, now: Time) {
         if !self.timers.booting || !matches!(&self.role, Role::Follower(_)) || !self.is_voter() {
             return;
@@ -389,8 +396,8 @@ impl Raft {
         }
     }
 
-    /// Schedules an early PreVote, delayed by this node's rank: its position by id among the remaining voters. The survivors therefore
-    /// campaign one after another and do not split the vote.
+    /// Schedules an early PreVote, delayed by this node's rank: its position by id among the remaining voters. The
+    /// survivors therefore campaign one after another and do not split the vote.
     pub(super) fn start_early(&mut self, now: Time, lost: Option<NodeId>) {
         let remaining = self.configuration().voters.iter().filter(|voter| Some(voter.id) != lost);
         let rank = remaining.take_while(|voter| voter.id != self.settings.id).count() as u64;

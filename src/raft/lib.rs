@@ -287,12 +287,15 @@ pub struct Follower {
     contacted: Time,
     /// The highest index up to which this node's log is known to match the log of *this term's* leader (C-11).
     matched: Index,
-    /// The commit index in the last non-heartbeat AppendEntries from this term's leader, or 0 before the first. Used for status reports.
+    /// The commit index in the last non-heartbeat AppendEntries from this term's leader, or 0 before the first. Used
+    /// for status reports.
     leader_commit: Index,
-    /// The leader has compacted entries that this node lacks. Set by a snapshot offer, cleared by the next non-heartbeat AppendEntries.
+    /// The leader has compacted entries that this node lacks. Set by a snapshot offer, cleared by the next
+    /// non-heartbeat AppendEntries.
     needs_snapshot: bool,
     round: Round,
-    /// How long the leader has asked this node not to vote (for the read lease), in microseconds. 0 if it has not asked since the last reply.
+    /// How long the leader has asked this node not to vote (for the read lease), in microseconds. 0 if it has not asked
+    /// since the last reply.
     asked_span_us: u64,
     reject: Option<protocol::message::RejectHint>,
     reported_round: Round,
@@ -359,7 +362,8 @@ pub struct Leader {
     pace: Pace,
     /// The voters that elected this leader.
     electors: Vec<NodeId>,
-    /// A follower that holds more entries of this term than this leader does, which proves that the leader's log has lost entries (C-78).
+    /// A follower that holds more entries of this term than this leader does, which proves that the leader's log has
+    /// lost entries (C-78).
     outrun_by: Option<NodeId>,
     /// No entries are sent until this index is durable: see [`rollbacks::withholds_entries`].
     withheld: Index,
@@ -543,14 +547,15 @@ impl Raft {
 
     /// Clears `ready` and fills it with the work that follows from the inputs so far.
     ///
-    /// Read the clock for `now` after receiving those inputs, because a follower's promise not to vote is timed from `now` (read lease, C-14).
+    /// Read the clock for `now` after receiving those inputs, because a follower's promise not to vote is timed from
+    /// `now` (read lease, C-14).
     pub fn ready(&mut self, now: Time, ready: &mut Ready) {
         self.derive(now, ready, Raft::deliver);
     }
 
-    /// Like [`Raft::ready`], but an up-to-date follower returns only its new entries, and holds the committed entries back for the next call. The
-    /// driver can then start the disk write first, and apply the committed entries while the write runs (D-47). Returns true if committed
-    /// entries were held back.
+    /// Like [`Raft::ready`], but an up-to-date follower returns only its new entries, and holds the committed entries
+    /// back for the next call. The driver can then start the disk write first, and apply the committed entries while
+    /// the write runs (D-47). Returns true if committed entries were held back.
     #[must_use = "committed entries may wait for another call"]
     pub fn ready_append_first(&mut self, now: Time, ready: &mut Ready) -> bool {
         if self.is_leader() || !self.log.has_entries_for_disk() || self.commit > self.log.durable() {
@@ -561,8 +566,8 @@ impl Raft {
         self.delivered < self.commit
     }
 
-    /// Like [`Raft::ready`], but returns no committed entries, for use while the state machine cannot apply any. Entries that are evicted from
-    /// memory meanwhile are read back from the log later.
+    /// Like [`Raft::ready`], but returns no committed entries, for use while the state machine cannot apply any.
+    /// Entries that are evicted from memory meanwhile are read back from the log later.
     pub fn ready_without_committed(&mut self, now: Time, ready: &mut Ready) {
         self.derive(now, ready, |_, _| {});
         self.log.trim(self.commit, self.settings.tuning.tail_bytes_max);
@@ -597,8 +602,8 @@ impl Raft {
         self.settle_configurations();
     }
 
-    /// Recycles the vector of an [`Append`] or a message after its entries have been written or sent. Calling this is optional: it only saves
-    /// an allocation.
+    /// Recycles the vector of an [`Append`] or a message after its entries have been written or sent. Calling this is
+    /// optional: it only saves an allocation.
     pub fn recycle(&mut self, mut entries: Vec<Entry>) {
         entries.clear();
         let has_use = (1..=limits::RAFT_SPARE_ENTRIES_MAX).contains(&entries.capacity());
@@ -697,7 +702,8 @@ impl Raft {
         self.applied
     }
 
-    /// The last known commit index of this term's leader, for status reports. Heartbeats are ignored, as they may carry a lower index (C-12).
+    /// The last known commit index of this term's leader, for status reports. Heartbeats are ignored, as they may carry
+    /// a lower index (C-12).
     pub fn leader_commit(&self) -> Option<Index> {
         match &self.role {
             Role::Leader(_) => Some(self.commit),
@@ -714,7 +720,8 @@ impl Raft {
         Some(self.heard_commit)
     }
 
-    /// Leader: the index of the first entry of its term. A node that has applied that entry has applied everything earlier leaders committed.
+    /// Leader: the index of the first entry of its term. A node that has applied that entry has applied everything
+    /// earlier leaders committed.
     pub fn leads_from(&self) -> Option<Index> {
         match &self.role {
             Role::Leader(leader) => Some(leader.term_start),
@@ -838,7 +845,8 @@ impl Raft {
         self.commit_by_quorum();
     }
 
-    /// Builds the next append from a changed hard state, the new entries, and the messages that wait for them to be durable.
+    /// Builds the next append from a changed hard state, the new entries, and the messages that wait for them to be
+    /// durable.
     fn append(&mut self, now: Time, compacted: Option<Position>) -> Option<Append> {
         let changed = self.hard_state != self.handed_hard_state;
         if !changed && self.is_hard_state_durable() {
@@ -920,11 +928,13 @@ impl Raft {
         own.read_bytes_max = tuning.read_bytes_max;
     }
 
-    /// Evicts entries from memory. Entries that a follower still lacks are kept up to a size limit. Only a few other entries are kept (D-45).
+    /// Evicts entries from memory. Entries that a follower still lacks are kept up to a size limit. Only a few other
+    /// entries are kept (D-45).
     fn trim_tail(&mut self) {
         let bytes_max = self.settings.tuning.tail_bytes_max;
         self.log.trim(self.delivered, bytes_max);
-        // Entries can arrive faster than they are applied, for example while the node replays its log. They are then read back later.
+        // Entries can arrive faster than they are applied, for example while the node replays its log. They are then
+        // read back later.
         self.log.trim(self.commit, bytes_max + self.settings.tuning.read_bytes_max);
         // Keep the last entry that each follower has, because the next AppendEntries needs its chain value.
         let passed = self.peers().iter().map(|peer| Index(peer.matched.0.saturating_sub(1)));
@@ -944,8 +954,8 @@ impl Raft {
         }
     }
 
-    /// Sends a message in the current term. The message must depend on no durable state except the term. If the term is not durable yet, the
-    /// message waits for the append that stores it.
+    /// Sends a message in the current term. The message must depend on no durable state except the term. If the term is
+    /// not durable yet, the message waits for the append that stores it.
     fn send(&mut self, to: NodeId, message: Message) {
         let envelope = self.envelope(to, self.hard_state.term, message);
         if self.is_term_durable() {
@@ -995,9 +1005,10 @@ impl Raft {
     }
 }
 
-/// Raises the stored term to `last`, the term of the last log entry. This is needed after a crash between syncing a snapshot and syncing its
-/// term. The higher term is safe, because the node has sent no message in it. The node also records a vote for itself, which prevents it
-/// from voting for another node in that term. That blocks no election, because the term already had a leader.
+/// Raises the stored term to `last`, the term of the last log entry. This is needed after a crash between syncing a
+/// snapshot and syncing its term. The higher term is safe, because the node has sent no message in it. The node also
+/// records a vote for itself, which prevents it from voting for another node in that term. That blocks no election,
+/// because the term already had a leader.
 fn raised(hard_state: HardState, last: Term, own: NodeId) -> HardState {
     if hard_state.term >= last {
         return hard_state;

@@ -9,8 +9,8 @@ use super::ready::{AppendSequence, Recovered, TermRun};
 use crate::limits;
 
 /// Invariants: `tail` holds consecutive entries that end at `last`; `runs` covers `(base, last]` with ascending terms;
-/// `durable <= handed <= last`; every entry above both `durable` and `base` is in `tail`. After a snapshot has replaced the whole log
-/// ([`Log::restart`]), `durable` stays below `base` until the Base record is durable.
+/// `durable <= handed <= last`; every entry above both `durable` and `base` is in `tail`. After a snapshot has replaced
+/// the whole log ([`Log::restart`]), `durable` stays below `base` until the Base record is durable.
 #[derive(Clone, Debug)]
 pub(super) struct Log {
     base: Position,
@@ -35,7 +35,8 @@ pub(super) struct Log {
     completed: Time,
 }
 
-/// The range `first..=last` that an append in flight will make durable. Later overwrites shorten the range, which is empty if `last < first`.
+/// The range `first..=last` that an append in flight will make durable. Later overwrites shorten the range, which is
+/// empty if `last < first`.
 #[derive(Clone, Debug)]
 struct InFlight {
     sequence: AppendSequence,
@@ -158,8 +159,9 @@ impl Log {
         }
     }
 
-    /// The last entry at or below `index` whose term is at most `term`, or the base if there is none. This lookup lets a leader repair a
-    /// follower's log with one round trip per *term* instead of one per entry (the optimisation in paper section 5.3).
+    /// The last entry at or below `index` whose term is at most `term`, or the base if there is none. This lookup lets
+    /// a leader repair a follower's log with one round trip per *term* instead of one per entry (the optimisation in
+    /// paper section 5.3).
     pub(super) fn last_at_most(&self, index: Index, term: Term) -> EntryId {
         let index = index.min(self.last.id.index);
         let after = self.runs.partition_point(|run| run.first <= index && run.term <= term);
@@ -208,8 +210,8 @@ impl Log {
         }
     }
 
-    /// Replaces the whole log with a snapshot that ends at `base`. Until the new base is on disk, no entry after `committed` counts as durable.
-    /// Afterwards, all entries up to `base` count as durable.
+    /// Replaces the whole log with a snapshot that ends at `base`. Until the new base is on disk, no entry after
+    /// `committed` counts as durable. Afterwards, all entries up to `base` count as durable.
     pub(super) fn restart(&mut self, base: Position, committed: Index) {
         assert!(base.id.index > committed, "a snapshot takes nothing back");
         self.runs.clear();
@@ -271,8 +273,8 @@ impl Log {
         Some(self.base)
     }
 
-    /// Adds the entries that are not in any append yet to `entries`, and records append `sequence` as in flight. If [`Log::restart`] has set a
-    /// new base, this append also makes that base durable.
+    /// Adds the entries that are not in any append yet to `entries`, and records append `sequence` as in flight. If
+    /// [`Log::restart`] has set a new base, this append also makes that base durable.
     pub(super) fn pass_to_disk(&mut self, sequence: AppendSequence, now: Time, entries: &mut Vec<Entry>) {
         let first = self.handed.next();
         let skip = usize::try_from(first.0.saturating_sub(self.tail_first().0)).expect("a tail fits memory");
@@ -286,8 +288,8 @@ impl Log {
         self.handed < self.last.id.index
     }
 
-    /// Records that append `sequence` and all earlier ones have completed. An index that a later append is still overwriting does not become
-    /// durable until that append completes too (C-10).
+    /// Records that append `sequence` and all earlier ones have completed. An index that a later append is still
+    /// overwriting does not become durable until that append completes too (C-10).
     pub(super) fn persisted(&mut self, sequence: AppendSequence, now: Time) {
         self.completed = now;
         while self.in_flight.front().is_some_and(|append| append.sequence <= sequence) {
@@ -299,8 +301,8 @@ impl Log {
         self.durable = durable;
     }
 
-    /// When the log began waiting for the disk, or `None` if no append is in flight. Each completed append resets the time, so a disk that is
-    /// merely slow does not count as hung (C-13).
+    /// When the log began waiting for the disk, or `None` if no append is in flight. Each completed append resets the
+    /// time, so a disk that is merely slow does not count as hung (C-13).
     pub(super) fn waiting_since(&self) -> Option<Time> {
         self.in_flight.front().map(|append| append.since.max(self.completed))
     }
@@ -315,7 +317,8 @@ impl Log {
         self.unhanded_bytes + self.in_flight.iter().map(|append| append.bytes).sum::<usize>()
     }
 
-    /// Evicts the oldest entries from memory until at most `bytes_max` remain. Only durable entries at or below `keep_above` are evicted.
+    /// Evicts the oldest entries from memory until at most `bytes_max` remain. Only durable entries at or below
+    /// `keep_above` are evicted.
     pub(super) fn trim(&mut self, keep_above: Index, bytes_max: usize) {
         let keep_above = keep_above.min(self.durable);
         while self.tail_bytes > bytes_max

@@ -15,7 +15,8 @@ use crate::safety::pair;
 /// The configurations in the log, starting with the newest one that is known to be committed.
 #[derive(Clone, Debug)]
 pub(super) struct Configurations {
-    /// Sorted by index and never empty. The first comes from the snapshot, the cluster identity, or a later committed entry.
+    /// Sorted by index and never empty. The first comes from the snapshot, the cluster identity, or a later committed
+    /// entry.
     configurations: Vec<(Index, Arc<Configuration>)>,
     /// The last entry that is marked as adding a second voter, or 0 (C-38).
     growth: Index,
@@ -76,7 +77,8 @@ impl Configurations {
         kept < before
     }
 
-    /// Records a snapshot that ends at `index`. The snapshot replaces the log up to `index` if `keeps_tail`, and the whole log otherwise.
+    /// Records a snapshot that ends at `index`. The snapshot replaces the log up to `index` if `keeps_tail`, and the
+    /// whole log otherwise.
     fn cover(&mut self, index: Index, configuration: Arc<Configuration>, keeps_tail: bool) {
         self.configurations.retain(|(at, _)| keeps_tail && *at > index);
         self.configurations.insert(0, (index, configuration));
@@ -144,8 +146,8 @@ impl Raft {
         self.membership.index() <= self.commit
     }
 
-    /// Leader: appends a new configuration, which takes effect immediately (C-29). The change may add or remove at most one voter, and must
-    /// not remove this node.
+    /// Leader: appends a new configuration, which takes effect immediately (C-29). The change may add or remove at most
+    /// one voter, and must not remove this node.
     pub fn change(&mut self, now: Time, mut configuration: Configuration) -> Result<EntryId, ChangeRefused> {
         if !self.is_leader() {
             return Err(ChangeRefused::NotLeader { leader: self.leader() });
@@ -213,12 +215,14 @@ impl Raft {
         self.configuration().voters.iter().map(|member| member.id).filter(|id| *id != own).collect()
     }
 
-    /// Whether replies from `from` count. The configuration must list both its node id and its disk id, `incarnation` (C-30).
+    /// Whether replies from `from` count. The configuration must list both its node id and its disk id, `incarnation`
+    /// (C-30).
     pub(super) fn counts(&self, from: NodeId, incarnation: Incarnation) -> bool {
         self.configuration().names(from, incarnation)
     }
 
-    /// Follower: updates the configurations once `entries` have been appended after index `end`. The append may have truncated the log at `end`.
+    /// Follower: updates the configurations once `entries` have been appended after index `end`. The append may have
+    /// truncated the log at `end`.
     pub(super) fn take_configurations(&mut self, now: Time, end: Index, entries: &[Entry]) {
         let mut has_changed = self.membership.truncate_after(end);
         for entry in entries.iter().filter(|entry| entry.header.kind == EntryKind::Configuration) {
@@ -243,8 +247,8 @@ impl Raft {
         self.reconfigure(now);
     }
 
-    /// Drops the configurations older than the one at the applied index. They are no longer needed, because applied entries are never
-    /// truncated and no snapshot is taken at an earlier index.
+    /// Drops the configurations older than the one at the applied index. They are no longer needed, because applied
+    /// entries are never truncated and no snapshot is taken at an earlier index.
     pub(super) fn settle_configurations(&mut self) {
         self.membership.forget_before(self.applied);
     }
@@ -276,7 +280,8 @@ impl Raft {
     }
 }
 
-/// Counts the voters that are in only one of the two configurations. A node with a different incarnation counts as a different voter.
+/// Counts the voters that are in only one of the two configurations. A node with a different incarnation counts as a
+/// different voter.
 pub(super) fn voters_changed(before: &Configuration, after: &Configuration) -> usize {
     let lacks = |configuration: &Configuration, others: &Configuration| {
         let is_there =

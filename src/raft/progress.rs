@@ -9,7 +9,8 @@ use protocol::{Chain, Entry, EntryId, Incarnation, Index, NodeId, Round};
 use crate::liveness::lag::{Lag, Pauses};
 use crate::liveness::pacing::Pacing;
 
-/// The replication progress of one follower. The driver can read the public fields, through [`Raft::peers`](crate::Raft::peers).
+/// The replication progress of one follower. The driver can read the public fields, through
+/// [`Raft::peers`](crate::Raft::peers).
 ///
 /// Invariant: `matched < next`.
 #[derive(Clone, Debug)]
@@ -35,7 +36,8 @@ pub struct Progress {
     pub(super) echoed: Round,
     /// The follower's echo was among those that confirmed the last read, so it gets the next round for reads at once.
     pub(super) is_asked: bool,
-    /// The time, on the leader's clock, until which the leader may rely on this follower's promise not to vote (read lease, C-14).
+    /// The time, on the leader's clock, until which the leader may rely on this follower's promise not to vote (read
+    /// lease, C-14).
     pub(super) promised_until: Option<Time>,
     /// The highest round sent to the follower.
     pub(super) sent_round: Round,
@@ -51,7 +53,8 @@ pub struct Progress {
     pub advanced: Time,
     pub lag: Lag,
     pub pauses: Pauses,
-    /// The id and chain value of the last entry sent, or of the entry known to precede `next`. The next AppendEntries needs this chain value.
+    /// The id and chain value of the last entry sent, or of the entry known to precede `next`. The next AppendEntries
+    /// needs this chain value.
     pub(super) sent: Option<(EntryId, Chain)>,
     /// Old entries read back from the log for this follower.
     pub(super) fetched: VecDeque<Entry>,
@@ -66,8 +69,8 @@ pub struct Progress {
 /// How the leader replicates to a follower. The states are named as in etcd.
 #[derive(Clone, Debug)]
 pub(super) enum State {
-    /// The leader is searching for the index up to which the logs match. It keeps one AppendEntries outstanding, and repeats that message
-    /// with each heartbeat (C-12).
+    /// The leader is searching for the index up to which the logs match. It keeps one AppendEntries outstanding, and
+    /// repeats that message with each heartbeat (C-12).
     Probe {
         /// The round in which the outstanding probe was last sent, or `None` if no probe is outstanding.
         outstanding: Option<Round>,
@@ -76,12 +79,13 @@ pub(super) enum State {
     },
     /// The logs match. The leader pipelines AppendEntries up to the window's limits.
     Replicate(Window),
-    /// The follower lacks entries that have been compacted. The leader offers a snapshot with each heartbeat, until the follower has
-    /// acknowledged the base of the leader's log.
+    /// The follower lacks entries that have been compacted. The leader offers a snapshot with each heartbeat, until the
+    /// follower has acknowledged the base of the leader's log.
     Snapshot {
         /// The heartbeat round in which a snapshot was last offered.
         offered: Option<Round>,
-        /// The last index of the snapshot that was offered first or is being served. The follower will need the entries after this index.
+        /// The last index of the snapshot that was offered first or is being served. The follower will need the entries
+        /// after this index.
         needs: Index,
         /// The follower has fetched a part of a snapshot.
         is_served: bool,
@@ -169,8 +173,9 @@ impl Progress {
         matches!(self.state, State::Replicate(_)) && self.sent_commit < commit
     }
 
-    /// Whether to send the commit index in a message of its own now. A new commit index is normally piggybacked on the next entries, and is
-    /// sent separately only if no entries are sent within `timeout`. Under load, piggybacking halves the number of messages to a follower.
+    /// Whether to send the commit index in a message of its own now. A new commit index is normally piggybacked on the
+    /// next entries, and is sent separately only if no entries are sent within `timeout`. Under load, piggybacking
+    /// halves the number of messages to a follower.
     pub(super) fn commit_notice_due(&mut self, now: Time, commit: Index, timeout: Span) -> bool {
         if self.lacks_commit(commit) && self.commit_notice_at == Time::NEVER {
             self.commit_notice_at = now + timeout;
@@ -185,8 +190,9 @@ impl Progress {
         }
     }
 
-    /// Stops the commit notice timer once the follower has been sent `commit`. Call this after sending. A notice that was due but not sent,
-    /// because the entry before `next` is still being read from disk, is retried after a heartbeat interval.
+    /// Stops the commit notice timer once the follower has been sent `commit`. Call this after sending. A notice that
+    /// was due but not sent, because the entry before `next` is still being read from disk, is retried after a
+    /// heartbeat interval.
     pub(super) fn end_commit_notice(&mut self, now: Time, commit: Index, heartbeat: Span) {
         if !self.lacks_commit(commit) {
             self.commit_notice_at = Time::NEVER;
@@ -210,15 +216,16 @@ impl Progress {
         self.fetched.clear();
     }
 
-    /// Stores old entries read from the log. If `next` has moved back in the meantime and the entries start after it, they are discarded,
-    /// because sending them would leave a gap.
+    /// Stores old entries read from the log. If `next` has moved back in the meantime and the entries start after it,
+    /// they are discarded, because sending them would leave a gap.
     pub(super) fn fetched(&mut self, entries: Vec<Entry>) {
         self.fetching = false;
         let serves = entries.first().is_some_and(|first| first.header.id.index <= self.next);
         self.fetched = if serves { entries.into() } else { VecDeque::new() };
     }
 
-    /// Restarts replication after the last acknowledged entry, because messages in flight on the old connection may have been lost.
+    /// Restarts replication after the last acknowledged entry, because messages in flight on the old connection may
+    /// have been lost.
     pub(super) fn link_changed(&mut self) {
         // The time without a connection, such as that of a restart, is no pause.
         self.pauses = Pauses::default();
@@ -230,7 +237,8 @@ impl Progress {
         self.probe(if known { self.matched.next() } else { self.next });
     }
 
-    /// Records that the follower holds all entries up to `matched`. `base` is the base of the leader's log. Returns true if `matched` has risen.
+    /// Records that the follower holds all entries up to `matched`. `base` is the base of the leader's log. Returns
+    /// true if `matched` has risen.
     pub(super) fn acknowledge(&mut self, now: Time, matched: Index, base: Index) -> bool {
         let news = matched > self.matched;
         if news {

@@ -6,8 +6,8 @@ pub fn majority(voters: usize) -> usize {
     voters / 2 + 1
 }
 
-/// The highest value that a majority of voters has reached, given one value per voter (paper section 5.3: "a majority of matchIndex").
-/// Sorts `marks` in place. Panics if `marks` is empty.
+/// The highest value that a majority of voters has reached, given one value per voter (paper section 5.3: "a majority
+/// of matchIndex"). Sorts `marks` in place. Panics if `marks` is empty.
 pub fn committed<T: Copy + Ord>(marks: &mut [T]) -> T {
     assert!(!marks.is_empty(), "a cluster has at least one voter");
     // An insertion sort. The standard one does the same for so few values, but brings 10 kB of code for each `T`.
@@ -21,7 +21,8 @@ pub fn committed<T: Copy + Ord>(marks: &mut [T]) -> T {
     marks[marks.len() - majority(marks.len())]
 }
 
-/// Like [`committed`], for the leader's own value and those of the other voters. There must be at most [`MEMBERS_MAX`] values in total.
+/// Like [`committed`], for the leader's own value and those of the other voters. There must be at most [`MEMBERS_MAX`]
+/// values in total.
 pub fn committed_with<T: Copy + Ord>(own: T, others: impl Iterator<Item = T>) -> T {
     let mut marks = [own; MEMBERS_MAX];
     let mut voters = 1;

@@ -1,5 +1,5 @@
-//! The read lease (C-14; thesis 6.4.1). Followers promise not to vote for a period called the span. While the promises of a majority are
-//! valid, the leader knows without a round trip that no newer leader exists.
+//! The read lease (C-14; thesis 6.4.1). Followers promise not to vote for a period called the span. While the promises
+//! of a majority are valid, the leader knows without a round trip that no newer leader exists.
 //!
 //! ```text
 //! leader    round begins |------- relied on: 4/5 of the span -------|
@@ -16,8 +16,8 @@ use super::{Raft, Role, quorum};
 use crate::limits;
 use crate::safety::pair;
 
-/// How many times per lease span the leader may ask followers to renew their promise not to vote. The leader remembers only this many
-/// requests, because the promises for older requests have already expired.
+/// How many times per lease span the leader may ask followers to renew their promise not to vote. The leader remembers
+/// only this many requests, because the promises for older requests have already expired.
 const RENEWALS_PER_SPAN: usize = 3;
 
 /// The leader's requests that followers promise not to vote. Each promise is stored in the follower's
@@ -30,8 +30,8 @@ pub(super) struct ReadLease {
     is_wanted: bool,
     /// When to check whether reads are still arriving. Reads served under the read lease do not wake the event loop.
     pub(super) next_check: Time,
-    /// The leader has sent TIMEOUT_NOW in this term, and so has given up the read lease. The message may arrive at any later time, and nodes vote
-    /// in the resulting election despite their promises (C-39).
+    /// The leader has sent TIMEOUT_NOW in this term, and so has given up the read lease. The message may arrive at any
+    /// later time, and nodes vote in the resulting election despite their promises (C-39).
     pub(super) is_renounced: bool,
 }
 
@@ -61,8 +61,9 @@ impl ReadLease {
         self.asked[0].is_some_and(|(asked, _)| asked == round)
     }
 
-    /// Until when the leader may rely on the follower's promise not to vote. The time is counted from the start of the latest round, at or before
-    /// `reply.round`, that asked for a promise. This is safe because the follower made its promise after that round had begun.
+    /// Until when the leader may rely on the follower's promise not to vote. The time is counted from the start of the
+    /// latest round, at or before `reply.round`, that asked for a promise. This is safe because the follower made its
+    /// promise after that round had begun.
     pub(super) fn reliable_until(&self, reply: &AppendReply, span: Span) -> Option<Time> {
         let (_, begun) = self.asked.iter().flatten().find(|(round, _)| *round <= reply.round)?;
         let promised = Span::micros(reply.lease_span_us.min(span.as_micros()));
@@ -74,28 +75,32 @@ impl ReadLease {
 }
 
 impl Raft {
-    /// Leader: requests a renewal of the read lease, to be sent once a third of the span has passed since the last request.
+    /// Leader: requests a renewal of the read lease, to be sent once a third of the span has passed since the last
+    /// request.
     pub fn want_lease(&mut self) {
         if let Role::Leader(leader) = &mut self.role {
             leader.read_lease.is_wanted = true;
         }
     }
 
-    /// Leader: when the read lease expires. Until then no other node commits anything, and the commit index covers every committed entry.
+    /// Leader: when the read lease expires. Until then no other node commits anything, and the commit index covers
+    /// every committed entry.
     ///
-    /// Any input or [`Raft::ready`] can revoke the read lease. Call this again, and update the readers, before sending the messages of a `ready`.
+    /// Any input or [`Raft::ready`] can revoke the read lease. Call this again, and update the readers, before sending
+    /// the messages of a `ready`.
     pub fn lease_until(&self) -> Option<Time> {
         let Role::Leader(leader) = &self.role else { return None };
         if !self.may_grant_reads() || leader.read_lease.is_renounced || self.stop.is_some() {
             return None;
         }
-        // Recomputed on every call: after a membership change, the nodes that promised may no longer be a majority (C-28).
+        // Recomputed on every call: after a membership change, the nodes that promised may no longer be a majority
+        // (C-28).
         let voters = leader.peers.iter().filter(|peer| peer.votes);
         quorum::committed_with(Some(Time::NEVER), voters.map(|peer| peer.promised_until))
     }
 
-    /// Stores the read lease's duration in the hard state. A follower takes part in read leases only once that value is durable. Does nothing
-    /// during a campaign, because a candidate's hard state must be fully synced when it wins.
+    /// Stores the read lease's duration in the hard state. A follower takes part in read leases only once that value is
+    /// durable. Does nothing during a campaign, because a candidate's hard state must be fully synced when it wins.
     pub(super) fn store_lease_span(&mut self) {
         self.hard_state.lease_span_us = self.hard_state.lease_span_us.max(self.lease_span().as_micros());
     }
@@ -105,13 +110,15 @@ impl Raft {
         matches!(&self.role, Role::Leader(leader) if leader.read_lease.is_renounced)
     }
 
-    /// The read lease's duration. As leader, this node requests that duration; as follower, it grants at most that duration.
+    /// The read lease's duration. As leader, this node requests that duration; as follower, it grants at most that
+    /// duration.
     pub(super) fn lease_span(&self) -> Span {
         Span::millis(limits::READ_LEASE_SPAN_MS).min(self.settings.tuning.election_timeout_min.half())
     }
 
-    /// Follower: promises not to vote for the next `asked_us` microseconds, and returns the span actually promised. The promise is capped at the
-    /// span stored on disk, because after a restart the node waits only that long before it votes.
+    /// Follower: promises not to vote for the next `asked_us` microseconds, and returns the span actually promised. The
+    /// promise is capped at the span stored on disk, because after a restart the node waits only that long before it
+    /// votes.
     pub(super) fn promise(&mut self, now: Time, asked_us: u64) -> u64 {
         if pair::holds_ticket(self) {
             return 0;

@@ -29,12 +29,13 @@ pub struct Settings {
 /// Timeouts, and limits on data in flight. The defaults are the values that servers use.
 #[derive(Clone, Copy, Debug)]
 pub struct Tuning {
-    /// The minimum election timeout. A follower waits for a random time in `[min, 1.5 min)` after each message from the leader. A campaign
-    /// that was not won is repeated after `[min, 2 min)`.
+    /// The minimum election timeout. A follower waits for a random time in `[min, 1.5 min)` after each message from the
+    /// leader. A campaign that was not won is repeated after `[min, 2 min)`.
     pub election_timeout_min: Span,
     /// Time between heartbeats; well below the election timeout.
     pub heartbeat: Span,
-    /// How long a new commit index waits to be piggybacked on an AppendEntries before it is sent in a message of its own.
+    /// How long a new commit index waits to be piggybacked on an AppendEntries before it is sent in a message of its
+    /// own.
     pub commit_notice: Span,
     /// Maximum bytes of entries in one AppendEntries. A message can always carry one entry.
     pub append_bytes_max: usize,
@@ -82,8 +83,8 @@ pub struct TermRun {
 pub struct Recovered {
     /// Term, vote and read lease span.
     pub hard_state: HardState,
-    /// The position of the state machine: the end of the snapshot it was restored from, or else the log's origin. Lies between `base` and
-    /// `last`, inclusive.
+    /// The position of the state machine: the end of the snapshot it was restored from, or else the log's origin. Lies
+    /// between `base` and `last`, inclusive.
     pub applied: Position,
     /// The position before the first entry.
     pub base: Position,
@@ -197,8 +198,8 @@ pub enum ProposeError {
     NotLeader {
         leader: Option<NodeId>,
     },
-    /// Too many proposed bytes are uncommitted or not yet durable on this node (C-26), or a leadership transfer is in progress (C-39). Try
-    /// again later.
+    /// Too many proposed bytes are uncommitted or not yet durable on this node (C-26), or a leadership transfer is in
+    /// progress (C-39). Try again later.
     Full,
 }
 
@@ -208,7 +209,8 @@ pub enum ChangeRefused {
     NotLeader {
         leader: Option<NodeId>,
     },
-    /// The leader cannot make a change now: another is in progress, no entry of this term is committed yet, or proposals are blocked.
+    /// The leader cannot make a change now: another is in progress, no entry of this term is committed yet, or
+    /// proposals are blocked.
     Busy,
     /// The change would alter the voters or the epoch of an armed pair, which must be disarmed first (C-385, C-386).
     Armed,
@@ -222,7 +224,8 @@ pub struct Ready {
     /// Messages that may be sent immediately. At most one AppendReply per peer, and one AppendEntries besides the
     /// heartbeats that precede the offer of a snapshot.
     pub messages: Vec<Envelope>,
-    /// Committed entries to apply, in order. The batch is limited in bytes, so call `ready` again while it is not empty.
+    /// Committed entries to apply, in order. The batch is limited in bytes, so call `ready` again while it is not
+    /// empty.
     pub committed: Vec<Entry>,
     /// Answers to [`Input::Read`].
     pub reads: Vec<ReadState>,
@@ -257,14 +260,15 @@ pub struct Append {
     pub hard_state: Option<HardState>,
     /// The cluster identity. Set only during cluster formation.
     pub identity: Option<ClusterIdentity>,
-    /// If set, the existing log is discarded and `entries` follow this position. A durable snapshot ends at this position (C-5).
+    /// If set, the existing log is discarded and `entries` follow this position. A durable snapshot ends at this
+    /// position (C-5).
     pub base: Option<Position>,
     /// The feature level, which is stored with `base`, because the entry that raised it may be in the snapshot (C-36).
     pub level: u32,
     /// Consecutive entries. Existing entries at or after the index of the first new entry are replaced (C-1).
     pub entries: Vec<Entry>,
-    /// The new base of the log once this append is durable. Segments that hold no later entry may then be deleted. A durable snapshot on
-    /// this node ends at or after this position (C-5).
+    /// The new base of the log once this append is durable. Segments that hold no later entry may then be deleted. A
+    /// durable snapshot on this node ends at or after this position (C-5).
     pub compact: Option<Position>,
     /// The value of [`is_refusing`](crate::safety::rollbacks::is_refusing), if it has changed (C-284).
     pub refusal: Option<bool>,
@@ -311,10 +315,11 @@ pub struct FetchSnapshot {
 pub enum Installed {
     /// All entries in the snapshot are already applied, or the node stops. The state machine stays unchanged.
     Ignored,
-    /// The log holds the snapshot's last entry and keeps the entries after it. The snapshot replaces the state machine's state.
+    /// The log holds the snapshot's last entry and keeps the entries after it. The snapshot replaces the state
+    /// machine's state.
     KeptTail,
-    /// The log conflicted with the snapshot or ended before it. The log was discarded, and continues after the snapshot's last entry. The
-    /// snapshot replaces the state machine's state.
+    /// The log conflicted with the snapshot or ended before it. The log was discarded, and continues after the
+    /// snapshot's last entry. The snapshot replaces the state machine's state.
     Restarted,
 }
 

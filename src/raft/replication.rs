@@ -205,8 +205,8 @@ impl Raft {
         progress.need_snapshot(now, newest);
     }
 
-    /// Builds an AppendEntries that carries Raft's consistency check, which heartbeats omit. Returns `None` and requests a log read if the
-    /// required entries are not in memory.
+    /// Builds an AppendEntries that carries Raft's consistency check, which heartbeats omit. Returns `None` and
+    /// requests a log read if the required entries are not in memory.
     fn build_append(&mut self, progress: &mut Progress, with_entries: bool) -> Option<AppendEntries> {
         let previous = self.log.id_at(progress.next.previous()).expect("next is at most one past the end");
         let sent = progress.sent.filter(|(id, _)| *id == previous).map(|(_, chain)| chain);
@@ -231,7 +231,8 @@ impl Raft {
         Some(append)
     }
 
-    /// The entries for one message, starting at the follower's `next`. They come from the in-memory tail or from an earlier log read.
+    /// The entries for one message, starting at the follower's `next`. They come from the in-memory tail or from an
+    /// earlier log read.
     fn entries_for(&mut self, progress: &Progress) -> Vec<Entry> {
         let mut entries = self.spare();
         let bytes_max = self.settings.tuning.append_bytes_max;
@@ -274,9 +275,10 @@ impl Raft {
             LogReadResult::Entries(entries) => entries,
             // The log may have been rewritten since the read was requested in an older term.
             LogReadResult::Compacted | LogReadResult::Mismatch if !current => Vec::new(),
-            // The log was compacted or replaced by a snapshot meanwhile. A follower that now needs a snapshot is detected before the next
-            // message, and the next entry to apply lies after the snapshot. The entry right after the base is requested again: the reader may
-            // have seen the previous entry disappear before it saw that entry become the base.
+            // The log was compacted or replaced by a snapshot meanwhile. A follower that now needs a snapshot is
+            // detected before the next message, and the next entry to apply lies after the snapshot. The entry right
+            // after the base is requested again: the reader may have seen the previous entry disappear before it saw
+            // that entry become the base.
             LogReadResult::Compacted if from <= self.log.base().id.index.next() => Vec::new(),
             result => return self.halt(format!("old entries from {from} for {purpose:?} cannot be read: {result:?}")),
         };
@@ -348,7 +350,8 @@ impl Raft {
         digests::answered(self, now, from, &reply);
     }
 
-    /// Leader: sends the commit index to `node` without the usual delay, because a client there waits for it. Returns whether a message is due.
+    /// Leader: sends the commit index to `node` without the usual delay, because a client there waits for it. Returns
+    /// whether a message is due.
     pub fn announce_commit(&mut self, node: NodeId) -> bool {
         let Role::Leader(leader) = &mut self.role else { return false };
         let Some(progress) = leader.progress(node) else { return false };
@@ -356,7 +359,8 @@ impl Raft {
         true
     }
 
-    /// Recognises `from` as the leader of the current term. Returns false and stops this node if the term already has a different leader.
+    /// Recognises `from` as the leader of the current term. Returns false and stops this node if the term already has a
+    /// different leader.
     pub(super) fn accept_leader(&mut self, now: Time, from: NodeId) -> bool {
         match &self.role {
             Role::Leader(_) => {
@@ -429,15 +433,16 @@ impl Raft {
         follower.reject = None;
     }
 
-    /// Checks the previous entry, verifies the chain of all entries, and appends those that the log lacks. All checks run before the log is
-    /// changed.
+    /// Checks the previous entry, verifies the chain of all entries, and appends those that the log lacks. All checks
+    /// run before the log is changed.
     fn accept(&mut self, now: Time, append: &AppendEntries) -> Accepted {
         // Log Matching (paper section 5.3): if two logs have an entry with the same index and term, they are equal up
         // to it. One comparison therefore vouches for the whole log before the new entries.
         let previous = append.previous;
         match self.log.term_at(previous.index) {
             Some(term) if term == previous.term => {}
-            // Entries before the base are committed, as are all entries up to the commit index, so the leader's log matches that far.
+            // Entries before the base are committed, as are all entries up to the commit index, so the leader's log
+            // matches that far.
             None if previous.index < self.log.base().id.index => return Accepted::Matched(self.commit),
             // Leader Completeness (paper section 5.4): every leader has all committed entries.
             _ if previous.index <= self.commit => {
@@ -483,7 +488,8 @@ impl Raft {
         Ok(append.entries.len())
     }
 
-    /// Replaces conflicting entries and appends the rest. A stale message has no new entries and truncates nothing (T-35).
+    /// Replaces conflicting entries and appends the rest. A stale message has no new entries and truncates nothing
+    /// (T-35).
     fn take(&mut self, now: Time, append: &AppendEntries, news: usize) {
         let Some(first) = append.entries.get(news) else { return };
         let before = news.checked_sub(1).map(|position| &append.entries[position].header);
@@ -498,7 +504,8 @@ impl Raft {
         self.take_configurations(now, first.header.id.index.previous(), &append.entries[news..]);
     }
 
-    /// Follower: builds at most one reply from its current state. The reply requires only the term to be durable (C-12).
+    /// Follower: builds at most one reply from its current state. The reply requires only the term to be durable
+    /// (C-12).
     pub(super) fn reply_to_leader(&mut self, now: Time) {
         if !self.is_term_durable() {
             return;
@@ -556,8 +563,8 @@ fn fill<'a>(entries: &mut Vec<Entry>, available: impl Iterator<Item = &'a Entry>
     }
 }
 
-/// Whether the entries are a valid continuation of the previous entry: there is no gap, the terms never decrease and never exceed the leader's
-/// term, and each chain value follows from the one before (C-8).
+/// Whether the entries are a valid continuation of the previous entry: there is no gap, the terms never decrease and
+/// never exceed the leader's term, and each chain value follows from the one before (C-8).
 fn continues(append: &AppendEntries, leader_term: Term) -> bool {
     let mut before = append.previous;
     let mut chain = append.previous_chain;

@@ -1,5 +1,5 @@
-//! Rounds (C-12, C-18). The leader puts a round number in its messages, and followers echo it. This one counter serves heartbeats, ReadIndex
-//! and CheckQuorum.
+//! Rounds (C-12, C-18). The leader puts a round number in its messages, and followers echo it. This one counter serves
+//! heartbeats, ReadIndex and CheckQuorum.
 
 use std::collections::VecDeque;
 
@@ -81,8 +81,8 @@ impl Leader {
         self.broadcast_at = Time::NEVER;
     }
 
-    /// How long a round for reads may wait for the voters that are asked first, unless they are no majority. Each further
-    /// follower would cost two messages and a wake-up. Safety depends on none of this.
+    /// How long a round for reads may wait for the voters that are asked first, unless they are no majority. Each
+    /// further follower would cost two messages and a wake-up. Safety depends on none of this.
     fn wait_for_asked(&self) -> Option<Span> {
         let asked = self.voters().filter(|peer| peer.is_asked).count();
         if 1 + asked < quorum::majority(1 + self.voters().count()) {
@@ -108,7 +108,8 @@ impl Raft {
         }
     }
 
-    /// Leader: lets reads wait until the entry at `index` is committed. This holds until the next call or the next term.
+    /// Leader: lets reads wait until the entry at `index` is committed. This holds until the next call or the next
+    /// term.
     pub fn grant_reads_from(&mut self, index: Index) {
         if let Role::Leader(leader) = &mut self.role {
             leader.reads_from = index;
@@ -180,8 +181,8 @@ impl Raft {
         self.configuration().is_voter(from) && self.counts(from, disk)
     }
 
-    /// Handles the leader's ReadIndex reply. A stale reply matches no read, because the request id `context` is unique within this process,
-    /// and pending ids are forgotten at each change of leader or term (T-69).
+    /// Handles the leader's ReadIndex reply. A stale reply matches no read, because the request id `context` is unique
+    /// within this process, and pending ids are forgotten at each change of leader or term (T-69).
     pub(super) fn read_index_answered(&mut self, from: NodeId, context: u64, index: Option<Index>) {
         let Role::Follower(follower) = &mut self.role else { return };
         if follower.leader != Some(from) {
@@ -199,8 +200,9 @@ impl Raft {
         }
     }
 
-    /// Leader: begins a round if one is due. A read starts a new round only if no other read is waiting for a round to be confirmed. Reads that
-    /// arrive during that wait share the next round, so higher load means more reads per round instead of more rounds.
+    /// Leader: begins a round if one is due. A read starts a new round only if no other read is waiting for a round to
+    /// be confirmed. Reads that arrive during that wait share the next round, so higher load means more reads per round
+    /// instead of more rounds.
     pub(super) fn begin_round_if_due(&mut self, now: Time) {
         let may_grant = self.may_grant_reads();
         if may_grant {
@@ -240,7 +242,8 @@ impl Raft {
             leader.heartbeat_round = leader.round;
             leader.heartbeat_at = now + self.settings.tuning.heartbeat;
         }
-        // Reads wait until an entry of this term is committed, because the commit index may be stale before that (C-18, T-31).
+        // Reads wait until an entry of this term is committed, because the commit index may be stale before that (C-18,
+        // T-31).
         if may_grant {
             for reader in leader.reads.arrived.drain(..) {
                 leader.reads.waiting.push_back(WaitingRead { round: leader.round, index: commit, reader });
@@ -318,9 +321,10 @@ impl Raft {
     }
 }
 
-/// Log time on a leader (C-25): the log time of its last entry, plus the time elapsed since then on the boot clock. Log time never runs
-/// backwards, and never runs faster than real time. While no majority confirms a round, or the log makes no progress, log time advances by at
-/// most an election timeout (C-51). A hung disk or a suspended machine therefore does not make leases and keys expire.
+/// Log time on a leader (C-25): the log time of its last entry, plus the time elapsed since then on the boot clock. Log
+/// time never runs backwards, and never runs faster than real time. While no majority confirms a round, or the log
+/// makes no progress, log time advances by at most an election timeout (C-51). A hung disk or a suspended machine
+/// therefore does not make leases and keys expire.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct LogClock {
     value_ns: u64,
@@ -369,7 +373,8 @@ impl LogClock {
         Self { value_ns, at: now, until, moved_at: now, moved_to: Index(0), ceiling_ns: u64::MAX, is_stopped: false }
     }
 
-    /// Records that a majority has confirmed a round. `waits` is the commit index if there are uncommitted entries, and `None` otherwise.
+    /// Records that a majority has confirmed a round. `waits` is the commit index if there are uncommitted entries, and
+    /// `None` otherwise.
     pub(super) fn confirm(&mut self, now: Time, timeout: Span, waits: Option<Index>) {
         self.advance(now);
         let is_stuck = waits == Some(self.moved_to);
@@ -502,8 +507,8 @@ mod tests {
         assert_eq!(clock.advance(Time(5)), LogTime(77));
     }
 
-    /// The log time after `ms` milliseconds. A round is confirmed every 100 ms except during `silent`, and entries stay uncommitted during
-    /// `stuck`.
+    /// The log time after `ms` milliseconds. A round is confirmed every 100 ms except during `silent`, and entries stay
+    /// uncommitted during `stuck`.
     fn passed(ms: u64, silent: std::ops::Range<u64>, stuck: std::ops::Range<u64>) -> u64 {
         let timeout = Span::secs(1);
         let mut clock = LogClock::new(Time(0), LogTime(0), false, LogTime(0), timeout);

@@ -1,5 +1,5 @@
-//! Snapshots in the Raft core: log compaction (C-5), offering a snapshot to a lagging follower, and handling the offer and the installed
-//! snapshot on that follower.
+//! Snapshots in the Raft core: log compaction (C-5), offering a snapshot to a lagging follower, and handling the offer
+//! and the installed snapshot on that follower.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -18,8 +18,8 @@ use crate::safety::{digests, rollbacks};
 /// This node's snapshots, and the state of its snapshot fetch.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Snapshots {
-    /// The end positions of this node's durable snapshots, oldest first: the newest snapshot, and older ones up to which the log may still be
-    /// compacted. At most [`limits::SNAPSHOTS_HELD_MAX`].
+    /// The end positions of this node's durable snapshots, oldest first: the newest snapshot, and older ones up to
+    /// which the log may still be compacted. At most [`limits::SNAPSHOTS_HELD_MAX`].
     ends: VecDeque<Position>,
     /// The offer for the newest snapshot, or `None` once its file is known to be damaged.
     newest: Option<SnapshotOffer>,
@@ -71,14 +71,15 @@ impl Snapshots {
         }
     }
 
-    /// The position up to which the log may be compacted, which is the end of one of the snapshots. Followers still need the entries after `floor`.
+    /// The position up to which the log may be compacted, which is the end of one of the snapshots. Followers still
+    /// need the entries after `floor`.
     ///
     /// Among the [`Snapshots::candidates`], the newest that ends at or below `floor` is chosen. If all end above
     /// `floor` and the list of snapshots is full, the oldest is chosen, and compaction stops waiting for lagging
     /// followers.
     ///
-    /// The result may equal `base` and still free segments. This happens when recovery could not verify the entries before a snapshot: it then
-    /// moved the base to that snapshot, but left the older segments on disk.
+    /// The result may equal `base` and still free segments. This happens when recovery could not verify the entries
+    /// before a snapshot: it then moved the base to that snapshot, but left the older segments on disk.
     fn compaction_point(&self, base: Index, floor: Index) -> Option<Position> {
         let candidates = self.ends.range(..self.candidates());
         let is_list_full = self.ends.len() == limits::SNAPSHOTS_HELD_MAX;
@@ -102,8 +103,9 @@ impl Snapshots {
 }
 
 impl Raft {
-    /// Records a durable snapshot of this node's state machine, with a file size of `bytes`. The snapshot may now be offered, and the log may
-    /// be compacted up to the previous snapshot. A snapshot that is not newer than the known ones is ignored.
+    /// Records a durable snapshot of this node's state machine, with a file size of `bytes`. The snapshot may now be
+    /// offered, and the log may be compacted up to the previous snapshot. A snapshot that is not newer than the known
+    /// ones is ignored.
     pub fn snapshot_taken(&mut self, end: Position, bytes: u64) {
         assert!(end.id.index <= self.applied, "a snapshot holds what was applied");
         if self.peers().iter().any(|peer| peer.matched < end.id.index) {
@@ -118,8 +120,9 @@ impl Raft {
         self.snapshots.retention = retention;
     }
 
-    /// Records that the snapshot ending at `last` is damaged. If it is the newest one, the node stops offering snapshots and postpones
-    /// compacting the log up to the previous snapshot. Both resume once a new snapshot is taken.
+    /// Records that the snapshot ending at `last` is damaged. If it is the newest one, the node stops offering
+    /// snapshots and postpones compacting the log up to the previous snapshot. Both resume once a new snapshot is
+    /// taken.
     pub fn snapshot_damaged(&mut self, last: Index) {
         let Some(newest) = self.snapshots.newest else { return };
         if newest.last.index == last {
@@ -128,9 +131,9 @@ impl Raft {
         }
     }
 
-    /// Installs the snapshot requested by [`Ready::fetch_snapshot`](super::Ready::fetch_snapshot), once it is fetched, verified and durable.
-    /// `bytes` is its file size and `configuration` is the membership that it records. Unless the result is [`Installed::Ignored`], the state
-    /// machine is at `end` from now on.
+    /// Installs the snapshot requested by [`Ready::fetch_snapshot`](super::Ready::fetch_snapshot), once it is fetched,
+    /// verified and durable. `bytes` is its file size and `configuration` is the membership that it records. Unless the
+    /// result is [`Installed::Ignored`], the state machine is at `end` from now on.
     pub fn install(&mut self, now: Time, end: Position, bytes: u64, configuration: Arc<Configuration>) -> Installed {
         self.snapshots.fetch = Fetch::default();
         let index = end.id.index;
@@ -147,7 +150,8 @@ impl Raft {
             self.log.restart(end, self.commit);
             self.snapshots.ends.clear();
         }
-        // The sender may be in a later term by now. The leader of an earlier term would mistake these entries for a rollback (C-78).
+        // The sender may be in a later term by now. The leader of an earlier term would mistake these entries for a
+        // rollback (C-78).
         if end.id.term > self.term() {
             self.follow(now, end.id.term, None);
         }
@@ -193,8 +197,8 @@ impl Raft {
         fetch.not_before = now + Span::millis(pause.min(limits::SNAPSHOT_RETRY_MS_MAX));
     }
 
-    /// Leader: records that `to` was sent part of the snapshot that ends at `last`. The entries after `last` are kept for a while longer, so
-    /// that a slow follower can continue from the log.
+    /// Leader: records that `to` was sent part of the snapshot that ends at `last`. The entries after `last` are kept
+    /// for a while longer, so that a slow follower can continue from the log.
     pub fn snapshot_served(&mut self, now: Time, to: NodeId, last: Index) {
         let Role::Leader(leader) = &mut self.role else { return };
         let Some(progress) = leader.progress(to) else { return };
@@ -219,7 +223,8 @@ impl Raft {
             if self.log.is_chain_different(last.index, chain) {
                 return self.halt(format!("chains differ at {last:?}: one of the logs is damaged"));
             }
-            // The log has the snapshot's last entry, and so all earlier ones. They are committed, since a snapshot holds only committed entries.
+            // The log has the snapshot's last entry, and so all earlier ones. They are committed, since a snapshot
+            // holds only committed entries.
             self.note_matched(last.index);
             self.commit = last.index;
             return;
@@ -235,8 +240,8 @@ impl Raft {
         }
     }
 
-    /// Returns the pending fetch request, but only once the term of the offer is durable. Otherwise, after a crash, the snapshot file and the log
-    /// that continues from it could have a later term than the hard state.
+    /// Returns the pending fetch request, but only once the term of the offer is durable. Otherwise, after a crash, the
+    /// snapshot file and the log that continues from it could have a later term than the hard state.
     pub(super) fn take_fetch_request(&mut self) -> Option<FetchSnapshot> {
         if !self.is_term_durable() {
             return None;
@@ -244,7 +249,8 @@ impl Raft {
         self.snapshots.fetch.request.take()
     }
 
-    /// Follower: counts all committed entries as matching, since they are in the log of every leader of this or a later term (C-11).
+    /// Follower: counts all committed entries as matching, since they are in the log of every leader of this or a later
+    /// term (C-11).
     pub(super) fn note_committed_matched(&mut self) {
         if let Role::Follower(_) = &self.role {
             self.note_matched(self.commit);
@@ -295,7 +301,8 @@ impl Raft {
         Some(compaction_point)
     }
 
-    /// The index after which entries are kept for followers that are making progress. A stalled follower does not delay compaction.
+    /// The index after which entries are kept for followers that are making progress. A stalled follower does not delay
+    /// compaction.
     fn needed_by_followers(&self, now: Time) -> Index {
         let Role::Leader(leader) = &self.role else { return Index(u64::MAX) };
         let timeout = self.settings.tuning.snapshot_timeout;

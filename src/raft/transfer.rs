@@ -1,5 +1,6 @@
-//! Leadership transfer (C-39; thesis 3.10). The leader stops accepting writes, brings the target up to date, and makes it campaign at once.
-//! This takes a few round trips, whereas replacing a leader that disappears takes an election timeout.
+//! Leadership transfer (C-39; thesis 3.10). The leader stops accepting writes, brings the target up to date, and makes
+//! it campaign at once. This takes a few round trips, whereas replacing a leader that disappears takes an election
+//! timeout.
 
 use base::time::{Span, Time};
 use protocol::message::Message;
@@ -61,16 +62,17 @@ impl Raft {
         }
     }
 
-    /// Records a TIMEOUT_NOW. The campaign starts only after the rest of the input batch ([`Raft::campaign_after_timeout_now`]), because a
-    /// later message in the batch may show that the leader has abandoned the transfer.
+    /// Records a TIMEOUT_NOW. The campaign starts only after the rest of the input batch
+    /// ([`Raft::campaign_after_timeout_now`]), because a later message in the batch may show that the leader has
+    /// abandoned the transfer.
     pub(super) fn timeout_now_received(&mut self, from: NodeId) {
         if let Role::Follower(follower) = &mut self.role {
             follower.has_timeout_now = follower.leader == Some(from);
         }
     }
 
-    /// Starts the election requested by TIMEOUT_NOW, after the whole input batch has been processed. No PreVote is needed: this node has all
-    /// committed entries, and the voters ignore leader stickiness.
+    /// Starts the election requested by TIMEOUT_NOW, after the whole input batch has been processed. No PreVote is
+    /// needed: this node has all committed entries, and the voters ignore leader stickiness.
     pub(super) fn campaign_after_timeout_now(&mut self, now: Time) {
         let Role::Follower(follower) = &mut self.role else { return };
         if !follower.has_timeout_now {

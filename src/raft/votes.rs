@@ -80,8 +80,8 @@ impl Raft {
         self.timers.postpone_campaign(now);
     }
 
-    /// Whether this node must refuse votes. A node refuses if it is the leader, if a leader contacted it within the minimum election timeout
-    /// (stickiness, T-29), or if it has promised not to vote during the leader's read lease.
+    /// Whether this node must refuse votes. A node refuses if it is the leader, if a leader contacted it within the
+    /// minimum election timeout (stickiness, T-29), or if it has promised not to vote during the leader's read lease.
     pub(crate) fn has_leader(&self, now: Time) -> bool {
         match &self.role {
             _ if self.has_promised(now) => true,

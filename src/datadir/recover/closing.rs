@@ -87,10 +87,10 @@ fn close_one(epoch: u64, request: &mut Request<'_>) -> Result<Holder, String> {
 impl Closing {
     /// The report if the witness is closed. It is one line.
     pub fn success(&self) -> Option<String> {
-        let witness = witness_name(&self.witness);
-        self.failure
-            .is_none()
-            .then(|| format!("closed the witness {witness}: it lets no old member begin to lead alone"))
+        if self.failure.is_some() {
+            return None;
+        }
+        Some(format!("closed the witness {}: it lets no old member begin to lead alone", witness_name(&self.witness)))
     }
 
     /// Each warning is one line.

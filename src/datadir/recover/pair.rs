@@ -34,20 +34,26 @@ impl StoredPairing {
         let pairing = &configuration.pairing;
         let demoted = pairing.demoted.and_then(|node| configuration.member(node));
         let returning = demoted.filter(|member| accepted.any(|one| one.is(member) && one.last_at_start().is_some()));
-        let sole_voter = configuration.voters.first().filter(|_| configuration.voters.len() == 1);
+        let sole_voter = match &configuration.voters[..] {
+            [voter] => Some(voter.id),
+            _ => None,
+        };
         Some(StoredPairing {
             dir: quoted(&best.dir.display().to_string()),
             witness: pairing.witness.clone()?,
             epoch: pairing.epoch,
             is_armed: pairing.is_armed,
-            alone: sole_voter.map(|voter| voter.id).zip(pairing.demoted),
+            alone: sole_voter.zip(pairing.demoted),
             returning: returning.map(|member| member.id),
         })
     }
 
     /// The node whose claim would avoid a new cluster, out of the voters that can start.
     pub(super) fn claimant(&self, present: &[NodeId]) -> Option<NodeId> {
-        present.first().copied().filter(|_| self.is_armed && present.len() == 1)
+        match present {
+            [node] if self.is_armed => Some(*node),
+            _ => None,
+        }
     }
 
     pub(super) fn json(&self) -> Value {

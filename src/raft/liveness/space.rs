@@ -1,5 +1,6 @@
-//! Flow control for disks that are short of space (C-41e). A node's *capacity* is the kinds of writes that its free disk
-//! space and memory still allow. Each follower reports its own, and the leader sends no entries that would not fit.
+//! Flow control for disks that are short of space (C-41e). A node's *capacity* is the kinds of writes that its free
+//! disk space and memory still allow. Each follower reports its own, and the leader sends no entries that would not
+//! fit.
 
 use base::time::Span;
 use protocol::message::Capacity;

@@ -1,5 +1,5 @@
-//! Divergence detection (C-43). The leader asks the voters for the digest of their state at one index. The digest of the majority counts as
-//! correct, and a node with a different digest stops.
+//! Divergence detection (C-43). The leader asks the voters for the digest of their state at one index. The digest of
+//! the majority counts as correct, and a node with a different digest stops.
 //!
 //! The exchange is piggybacked on replication messages:
 //!
@@ -89,7 +89,8 @@ impl Comparison {
     }
 }
 
-/// Records the state machine's digest after the entry at `index`. Call this at each index at which all nodes compute a digest.
+/// Records the state machine's digest after the entry at `index`. Call this at each index at which all nodes compute a
+/// digest.
 pub fn keep(raft: &mut Raft, index: Index, digest: Digest) {
     let own = &mut raft.digests.own;
     if own.len() == limits::DIGESTS_KEPT {
@@ -104,7 +105,8 @@ pub(crate) fn forget(raft: &mut Raft) {
     raft.digests.own.clear();
 }
 
-/// The last index at which this node's state is known to equal a majority's, or 0 if no comparison has matched since the node started.
+/// The last index at which this node's state is known to equal a majority's, or 0 if no comparison has matched since
+/// the node started.
 pub fn equal_index(raft: &Raft) -> Index {
     raft.digests.equal
 }
@@ -203,14 +205,16 @@ pub(crate) fn receive(raft: &mut Raft, append: &AppendEntries) {
     if follower.matched < raft.applied {
         return;
     }
-    // Keep a pending result until this node reaches its index. If newer results replaced it, a lagging node would never compare.
+    // Keep a pending result until this node reaches its index. If newer results replaced it, a lagging node would never
+    // compare.
     if raft.digests.agreed.is_none() && index > raft.digests.equal {
         raft.digests.agreed = Some((index, Digest(digest)));
         compare_with_majority(raft);
     }
 }
 
-/// Follower: the digest that the leader requested. Returns `None` if this node lacks that digest, or if the previous reply carried a digest.
+/// Follower: the digest that the leader requested. Returns `None` if this node lacks that digest, or if the previous
+/// reply carried a digest.
 pub(crate) fn to_report(raft: &mut Raft) -> Option<Attachment> {
     let Role::Follower(follower) = &mut raft.role else { return None };
     if follower.reported_digest {
@@ -222,7 +226,8 @@ pub(crate) fn to_report(raft: &mut Raft) -> Option<Attachment> {
     Some(Attachment::Digest { index: follower.asked, digest: own.0 })
 }
 
-/// Stops this node if its digest differs from the majority's. A minority cannot stop a node, so a healthy cluster keeps running.
+/// Stops this node if its digest differs from the majority's. A minority cannot stop a node, so a healthy cluster keeps
+/// running.
 fn compare_with_majority(raft: &mut Raft) {
     let Some((index, agreed)) = raft.digests.agreed else { return };
     let newest = raft.digests.own.back().map_or(Index(0), |(newest, _)| *newest);

@@ -1,5 +1,5 @@
-//! Detection of a log that has lost entries (C-38, C-78, C-284). The Raft core only collects the evidence, and the replica
-//! acts on it.
+//! Detection of a log that has lost entries (C-38, C-78, C-284). The Raft core only collects the evidence, and the
+//! replica acts on it.
 //!
 //! Elections guarantee that a leader has all committed entries only while no voter forgets any. A majority that was
 //! rolled back elects a leader by itself, so followers check the guarantee, against the part of their log that is
@@ -107,7 +107,8 @@ pub(crate) fn shows_rollback(peer: &Progress, reply: &AppendReply) -> bool {
     reject.rejected <= peer.matched && reply.round > peer.matched_in
 }
 
-/// Leader: a follower that holds entries of this term which this node lacks. Such a follower proves that this node was rolled back.
+/// Leader: a follower that holds entries of this term which this node lacks. Such a follower proves that this node was
+/// rolled back.
 pub fn outrun_by(raft: &Raft) -> Option<NodeId> {
     let Role::Leader(leader) = &raft.role else { return None };
     leader.outrun_by

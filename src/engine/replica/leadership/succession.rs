@@ -14,8 +14,8 @@
 //! The leader also ranks itself, and a voter that outranks it is a [`Contender`]. `yielding` hands over when that has
 //! lasted. The leader's own rank leaves out point 3, because slowness often follows the load, and so the role. A node
 //! that is slow only as a leader would otherwise get the role back every ten seconds. Slowness therefore bars a
-//! contender, but never makes one: only `slow_leader` unseats a leader for that. It can make a hand-over urgent, though,
-//! because a cut link may leave the leader no majority that avoids a slow or full disk.
+//! contender, but never makes one: only `slow_leader` unseats a leader for that. It can make a hand-over urgent,
+//! though, because a cut link may leave the leader no majority that avoids a slow or full disk.
 //!
 //! For example, node 0 leads, and its link with node 1 is cut. Node 1 keeps asking node 2 for a PreVote, and node 2
 //! reports that. The leader now knows of a running voter that it cuts off and node 2 would not, so node 2 is a

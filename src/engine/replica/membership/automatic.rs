@@ -26,7 +26,8 @@ pub fn change_due(
     let is_silent_for = |node, timeout| raft.peer(node).is_some_and(|peer| now.since(peer.contacted) >= timeout);
     let is_due = |learner: &&Learner| {
         let node = learner.member.id;
-        // A member that is listed as a voter serves nothing without its vote, so it need not show that it stays in sync.
+        // A member that is listed as a voter serves nothing without its vote, so it need not show that it stays in
+        // sync.
         let mut wait = Span::ZERO;
         if is_listed_as_learner(configuration, node) {
             wait = settings.tuning.election_timeout_min;

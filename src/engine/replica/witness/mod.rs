@@ -1,4 +1,5 @@
-//! The replica's dealings with the witness of a pair (C-380, C-388, C-389). `raft/safety/pair` explains why they are safe.
+//! The replica's dealings with the witness of a pair (C-380, C-388, C-389). `raft/safety/pair` explains why they are
+//! safe.
 //!
 //! ```text
 //! node 1                                               bucket
