@@ -5,6 +5,9 @@ use protocol::reply::NodeStatus;
 
 use crate::{Finding, Kind};
 
+/// The warning of a frozen leader that hands over to a thawed majority.
+pub const WRITABLE_AGAIN: &str = "writes will be accepted again, so a file from `raftkv move back` is outdated. Run \
+                                  `raftkv move cancel` to end the freeze on this node too";
 const END_PARTIAL: &str = "the other nodes are not frozen: first run `raftkv move cancel`, or repeat \
                            `raftkv move back` to go on with the move";
 const END_BEFORE_ADMISSION: &str = "no new member or data directory is admitted meanwhile: finish `raftkv move back`, \

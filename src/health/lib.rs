@@ -21,6 +21,7 @@ pub use cluster::{
     judge, stale_archive, unreachable_counter,
 };
 pub use finding::{Finding, Kind, STALLED, named};
+pub use freeze::WRITABLE_AGAIN;
 pub use pair::{PairStatus, Side};
 pub use peers::{Peer, peer, peers_difference, unheeded_settings};
 pub use probe::{CANNOT_COMMIT, HEALTHY, NO_LEADER, NO_SPACE, Probe, Question, Vitals};

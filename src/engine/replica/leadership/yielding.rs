@@ -140,9 +140,7 @@ impl Leadership {
         };
         effects.notices.push(format!("handing over leadership to node {node}, {why}"));
         if fault == Some(LeaderFault::ReadOnly) {
-            let text = "writes will be accepted again, so a file from `raftkv move back` is outdated. Run `raftkv move \
-                        cancel` to end the freeze on this node too";
-            effects.warnings.push(text.to_owned());
+            effects.warnings.push(health::WRITABLE_AGAIN.to_owned());
         }
         effects.more = true;
     }
