@@ -257,3 +257,19 @@ fn the_order_check_reads_strace() {
         lines("1.0 read(9, \"k1\", 64) = 2 <0.0>\n2.0 write(4, \"x\", 1) = 1 <0.0>\n3.0 write(9, \"x\", 1) = 1 <0.0>");
     assert_eq!(answered_at(&io, &keys).get("k1"), Some(&3.0), "the reply goes to the socket of the request");
 }
+
+#[test]
+fn the_order_check_finds_a_reply_before_the_second_sync() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let trace = |name: &str, calls: &str| fs::write(folder.path().join(name), calls).expect("it can be written");
+    let write = "2.0 pwrite64(7, \"k1\", 2, 0) = 2 <0.1>\n";
+    let early = || check_traces(folder.path(), 3, 0, &["k1".to_owned()]).early;
+    trace("trace-0.1", "1.0 read(9, \"k1\", 64) = 2 <0.0>\n4.0 write(9, \"x\", 1) = 1 <0.0>");
+    trace("trace-0.2", &format!("{write}3.0 fdatasync(7) = 0 <0.5>"));
+    trace("trace-1.1", write);
+    assert_eq!(early(), ["k1"], "the follower has not synced");
+    trace("trace-1.1", &format!("{write}3.0 fdatasync(7) = 0 <1.5>"));
+    assert_eq!(early(), ["k1"], "the follower's sync returns after the reply");
+    trace("trace-1.1", &format!("{write}3.0 fdatasync(7) = 0 <0.5>"));
+    assert!(early().is_empty());
+}

@@ -2,7 +2,7 @@
 """Plants the bugs of this folder's tables in a copy of the tree. docs/internals/testing.md describes the tables.
 
     plant.py check               checks the tables, and that each passage occurs exactly once
-    plant.py cargo ARGUMENT...   brings the copy in target/bugs/tree up to date, and runs cargo in it
+    plant.py cargo ARGUMENT...   brings the copy in target/bugs/tree up to date, and runs cargo on it
     plant.py account FOLDER      checks that FOLDER/FINDER lists exactly the bugs that FINDER must find
 """
 
@@ -22,8 +22,7 @@ HERE = Path(__file__).resolve().parent
 ROOT = HERE.parents[2]
 TARGET = (ROOT / os.environ.get("CARGO_TARGET_DIR", "target")).resolve()
 COPY = TARGET / "bugs" / "tree"
-COPIED = (".cargo", "Cargo.lock", "Cargo.toml", "build.rs", "README.md", "bench", "docs", "packaging", "protocol", "src",
-          "tests", "tools")
+COPIED = (".ci", "*.md", "*.rs", "Cargo.*", "bench", "docs", "packaging", "protocol", "src", "tests", "tools")
 FINDERS = ("hunt", "sim", "model_check", "scripted", "system")
 TOKEN = re.compile(r"""//[^\n]*|"(?:\\.|[^"\\])*"|'(?:\\.|[^'\\])'|\w+|\S""", re.DOTALL)
 
@@ -135,16 +134,16 @@ def read_tables() -> list[Bug]:
 
 def plant(file: str, edits: list[tuple[Bug, Edit]]) -> str:
     """Wraps each marked part in a switch. A part may lie inside another one, so the wider ones open first."""
-    macro = "crate::sabotage!" if file.startswith("src/base/") else "base::sabotage!"
+    base = "crate" if file.startswith("src/base/") else "base"
     switches = sorted(((locate(edit), bug.variant(), edit.broken) for bug, edit in edits),
                       key=lambda switch: (switch[0].start, switch[0].end > switch[0].start, -switch[0].end))
     openings: dict[int, str] = defaultdict(str)
     closings: dict[int, str] = defaultdict(str)
     for span, variant, broken in switches:
         if span.start == span.end:
-            openings[span.start] += f"{macro}({variant}, {{}}, {{ {broken} }}); "
+            openings[span.start] += f"if {base}::sabotage::Bug::{variant}.is_armed() {{ {broken} }} "
         else:
-            openings[span.start] += f"{macro}({variant}, "
+            openings[span.start] += f"{base}::sabotage!({variant}, "
             closings[span.end] = f", {broken})" + closings[span.end]
     code = (ROOT / file).read_text()
     for at in sorted(openings.keys() | closings.keys(), reverse=True):
@@ -185,7 +184,7 @@ def files_below(path: Path) -> Iterator[Path]:
 
 def update_copy(bugs: list[Bug]) -> None:
     """Writes only the files that differ, so that cargo compiles only what has changed since the last time."""
-    sources = [path for name in COPIED for path in files_below(ROOT / name)]
+    sources = [path for pattern in COPIED for top in ROOT.glob(pattern) for path in files_below(top)]
     contents = {COPY / path.relative_to(ROOT): path.read_bytes() for path in sources}
     contents |= {COPY / file: text.encode() for file, text in changed_files(bugs).items()}
     for path in set(files_below(COPY)) - contents.keys():
@@ -198,13 +197,12 @@ def update_copy(bugs: list[Bug]) -> None:
         (COPY / path.relative_to(ROOT)).chmod(path.stat().st_mode)
 
 
-def run_cargo(arguments: list[str]) -> None:
-    """Runs cargo in the copy. It shares the checkout's intermediate files, but leaves the checkout's programs alone."""
+def run_cargo(command: str, arguments: list[str]) -> None:
+    """Runs cargo on the copy. It shares the checkout's intermediate files, but leaves the checkout's programs alone."""
     os.environ["CARGO_BUILD_BUILD_DIR"] = str(TARGET)
     os.environ["CARGO_TARGET_DIR"] = str(TARGET / "bugs")
     os.environ["RUSTC_WORKSPACE_WRAPPER"] = str(HERE / "rustc")
-    os.chdir(COPY)
-    os.execvp("cargo", ["cargo", *arguments])
+    os.execvp("cargo", ["cargo", command, "--manifest-path", str(COPY / "Cargo.toml"), *arguments])
 
 
 def account(bugs: list[Bug], folder: Path) -> None:
@@ -225,9 +223,9 @@ def main() -> None:
     match sys.argv[1:]:
         case ["check"]:
             print(f"the passages of {len(read_tables())} bugs match")
-        case ["cargo", *arguments]:
+        case ["cargo", command, *arguments]:
             update_copy(read_tables())
-            run_cargo(arguments)
+            run_cargo(command, arguments)
         case ["account", folder]:
             account(read_tables(), Path(folder))
         case _:

@@ -23,6 +23,7 @@ mod digest;
 mod explore;
 mod known;
 mod letters;
+mod lost_writes;
 mod members;
 mod node;
 mod pairs;

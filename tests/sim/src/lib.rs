@@ -29,7 +29,7 @@ mod network;
 mod node;
 mod observer;
 mod operation;
-mod oracle;
+pub mod oracle;
 mod pair;
 mod peers;
 mod phases;

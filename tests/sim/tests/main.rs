@@ -6,6 +6,7 @@ mod etcd;
 mod floods;
 mod fuzz;
 mod linearizability;
+mod oracle;
 mod pair;
 mod redis;
 mod redis_databases;
