@@ -18,7 +18,7 @@ fn import(cluster: &Cluster, numbers: std::ops::Range<u32>) {
 /// Writes one key, and gives node 1 a snapshot with valid checksums in which that write has had another effect.
 fn apply_a_write_wrongly(cluster: &mut Cluster) {
     for value in ["old", "new"] {
-        cluster.ok(&["put", "key", value]);
+        cluster.ok(&["update", "key", value]);
         cluster.wait_caught_up();
         cluster.succeed("snapshot take --node 1");
     }

@@ -54,8 +54,9 @@ pub fn find_all(targets: &[(Bug, Hunt)], seeds: &Seeds, profile: fn(u64) -> Prof
         let mut missed = 0;
         while let Some((bug, hunt)) = next() {
             let known = seeds.begins_with_known.then_some(hunt.seed);
+            let others = seeds.range.clone().filter(|seed| Some(*seed) != known);
             let mut tried = 0;
-            let profiles = known.into_iter().chain(seeds.range.clone()).map(profile).inspect(|_| tried += 1);
+            let profiles = known.into_iter().chain(others).map(profile).inspect(|_| tried += 1);
             match find(*bug, hunt.invariant, profiles) {
                 Ok(Profile { seed, .. }) => println!("seed {seed} finds {}, after {} others", bug.name(), tried - 1),
                 Err(line) => {
