@@ -64,11 +64,13 @@ fn each_citation_names_a_contract_or_one_of_its_parts() {
     assert_eq!(citations("fn a_b_c05_c41b() {} // C-7, C-41a, CRC-32"), ["5", "41b", "7", "41a"]);
     let numbers = BTreeSet::from_iter(headings().into_iter().map(|heading| heading.number));
     let mut wrong = Vec::new();
-    for (path, text) in ["rs", "md", "txt"].into_iter().flat_map(files).filter(|(path, _)| !path.ends_with(file!())) {
+    for (path, text) in ["rs", "md", "toml"].into_iter().flat_map(files).filter(|(path, _)| !path.ends_with(file!())) {
         let lines = text.lines().filter(|line| !line.starts_with("## C-"));
         for number in lines.flat_map(citations) {
             if !numbers.contains(number) {
                 wrong.push(format!("{}: there is no C-{number}", path.display()));
+            } else if numbers.contains(&format!("{number}a")) {
+                wrong.push(format!("{}: cite a part of C-{number}", path.display()));
             }
         }
     }

@@ -1,4 +1,4 @@
-//! The sizes of the members' volumes, within which the history must stay (C-41).
+//! The sizes of the members' volumes, within which the history must stay (C-41d).
 //!
 //! A connected member reports its own volume. That of an absent one is known from the record of the previous process,
 //! or from another member, and the newest of those figures holds.
