@@ -61,6 +61,8 @@ pub struct PairReport {
     pub is_hung: bool,
     /// The sender's process is about to exit, and does not lead.
     pub is_leaving: bool,
+    /// The sender is leaving, but stays to store a disarming, so that it can be demoted without the witness.
+    pub awaits_demotion: bool,
 }
 
 impl Pairing {

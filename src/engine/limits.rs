@@ -341,6 +341,12 @@ pub const FORWARD_RETRY_MS: u64 = 20;
 
 /// How long the other voter of a pair may be disconnected before this one claims. A broken connection is back sooner.
 pub const PARTNER_DISCONNECTED_MS: u64 = 250;
+/// How long a member that stops leaves to the other's claim, before it offers to be demoted without the witness (C-390).
+pub const STOP_CLAIM_MS: u64 = 500;
+/// The time after the beginning of the stop at which that offer ends. A hand-over comes first, and may be slow.
+pub const STOP_OFFER_MS: u64 = 2_500;
+/// The time at which the member exits, unless a disarming has arrived. The rest is for one that is on its way.
+pub const STOP_WAIT_MS: u64 = 3_000;
 /// How long a request to the witness may take before it is repeated.
 pub const WITNESS_TIMEOUT_MS: u64 = 2_000;
 /// The first pause after a request to the witness has failed. It doubles with each further failure.

@@ -149,6 +149,13 @@ impl Raft {
     /// Leader: appends a new configuration, which takes effect immediately (C-29). The change may add or remove at most
     /// one voter, and must not remove this node.
     pub fn change(&mut self, now: Time, mut configuration: Configuration) -> Result<EntryId, ChangeRefused> {
+        self.check_change_may_begin()?;
+        pair::check_change(self, &mut configuration)?;
+        self.append_configuration(now, configuration)
+    }
+
+    /// The waits of every change (C-29).
+    pub(super) fn check_change_may_begin(&self) -> Result<(), ChangeRefused> {
         if !self.is_leader() {
             return Err(ChangeRefused::NotLeader { leader: self.leader() });
         }
@@ -160,8 +167,7 @@ impl Raft {
         if !self.has_committed_in_own_term() {
             return Err(ChangeRefused::Busy);
         }
-        pair::check_change(self, &mut configuration)?;
-        self.append_configuration(now, configuration)
+        Ok(())
     }
 
     /// Like [`Raft::change`], but without its waits and its rules for a pair.

@@ -189,6 +189,9 @@ pub const DISCARD_READ_BYTES: usize = 16 * 1024;
 pub const DISCARD_READS_PER_TURN: usize = 16;
 /// How long a stopping leader waits for another node to take over, in milliseconds. A handover usually takes a few round trips.
 pub const HANDOVER_MS_MAX: u64 = 2_000;
+/// The same for a member of a pair, which also waits to be demoted (C-390). Its last second is for a slow sync.
+pub const PAIR_HANDOVER_MS_MAX: u64 = engine::limits::STOP_WAIT_MS + 1_000;
+const _: () = assert!(PAIR_HANDOVER_MS_MAX + STOP_TIMEOUT_MS + LAST_COPY_MS_MAX < STOP_MS_MAX);
 /// How long a stopping sole member waits for its safety copy, in milliseconds (C-201).
 pub const LAST_COPY_MS_MAX: u64 = 2_000;
 /// The process exits this many milliseconds after SIGTERM, whatever it waits for. Docker kills it after 10 s.

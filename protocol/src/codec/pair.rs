@@ -20,6 +20,7 @@ const REPORT_BYTES: usize = 20;
 const IS_STALLED: u8 = 1;
 const IS_HUNG: u8 = 2;
 const IS_LEAVING: u8 = 4;
+const AWAITS_DEMOTION: u8 = 8;
 
 pub(super) fn pairing_len(pairing: &Pairing) -> usize {
     let of_witness = |witness: &Witness| 8 + texts(witness).into_iter().map(bytes_len).sum::<usize>();
@@ -40,7 +41,10 @@ pub(super) fn put_pairing(out: &mut impl BufMut, Pairing { witness, epoch, is_ar
 impl PairReport {
     /// Appends the whole frame.
     pub fn encode(&self, out: &mut impl Out) {
-        let flags = bit(self.is_stalled, IS_STALLED) | bit(self.is_hung, IS_HUNG) | bit(self.is_leaving, IS_LEAVING);
+        let flags = bit(self.is_stalled, IS_STALLED)
+            | bit(self.is_hung, IS_HUNG)
+            | bit(self.is_leaving, IS_LEAVING)
+            | bit(self.awaits_demotion, AWAITS_DEMOTION);
         frame::write(Kind::PairReport, REPORT_BYTES, out, |out| {
             put_entry_id(out, self.last);
             out.put_slice(&[flags, self.priority, 0, 0]);
@@ -56,7 +60,14 @@ impl PairReport {
         fields.zeroes(2, "pair report reserved")?;
         fields.end()?;
         let has = |flag: u8| flags & flag != 0;
-        Ok(Self { last, priority, is_stalled: has(IS_STALLED), is_hung: has(IS_HUNG), is_leaving: has(IS_LEAVING) })
+        Ok(Self {
+            last,
+            priority,
+            is_stalled: has(IS_STALLED),
+            is_hung: has(IS_HUNG),
+            is_leaving: has(IS_LEAVING),
+            awaits_demotion: has(AWAITS_DEMOTION),
+        })
     }
 }
 
@@ -166,10 +177,16 @@ mod tests {
 
     #[test]
     fn a_report_is_read_as_it_was_written() {
-        for flag in 0..3 {
+        for flag in 0..4 {
             let last = EntryId { term: Term(3), index: Index(8) };
-            let report =
-                PairReport { last, priority: 60, is_stalled: flag == 0, is_hung: flag == 1, is_leaving: flag == 2 };
+            let report = PairReport {
+                last,
+                priority: 60,
+                is_stalled: flag == 0,
+                is_hung: flag == 1,
+                is_leaving: flag == 2,
+                awaits_demotion: flag == 3,
+            };
             let mut bytes = Vec::new();
             report.encode(&mut bytes);
             let (frame, _) = split(&bytes, 100).expect("it is undamaged").expect("it is whole");

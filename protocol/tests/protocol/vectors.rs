@@ -243,7 +243,7 @@ fn the_pairing_and_the_report_of_a_pair_are_encoded_as_committed() {
     }
 
     let last = EntryId { term: Term(3), index: Index(8) };
-    let report = PairReport { last, priority: 60, is_stalled: true, is_leaving: true, is_hung: false };
+    let report = PairReport { last, priority: 60, is_stalled: true, is_leaving: true, ..PairReport::default() };
     let mut bytes = Vec::new();
     report.encode(&mut bytes);
     assert_eq!(PairReport::decode(&split(&bytes, 100).unwrap().unwrap().0), Ok(report));

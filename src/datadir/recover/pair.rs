@@ -21,6 +21,8 @@ pub(super) struct StoredPairing {
     witness: Witness,
     epoch: u64,
     is_armed: bool,
+    /// The other voter may have gone on alone, by its ticket or after a disarming (C-390).
+    has_two_voters: bool,
     /// The sole voter, and the member that it has demoted.
     alone: Option<(NodeId, NodeId)>,
     /// The demoted member, if its directory is present and it would start with that.
@@ -43,6 +45,7 @@ impl StoredPairing {
             witness: pairing.witness.clone()?,
             epoch: pairing.epoch,
             is_armed: pairing.is_armed,
+            has_two_voters: configuration.voters.len() == 2,
             alone: sole_voter.zip(pairing.demoted),
             returning: returning.map(|member| member.id),
         })
@@ -92,7 +95,7 @@ impl StoredPairing {
         if let Some((voter, _)) = self.alone {
             return writeln!(f, "\nThe writes that node {voter} has acknowledged alone may be only on its own disk.");
         }
-        if self.is_armed {
+        if self.has_two_voters {
             writeln!(f, "\nThe other member may have gone on alone, and acknowledged writes that only it")?;
             writeln!(f, "has. Only the witness knows that.")?;
         }

@@ -248,7 +248,8 @@ impl Replica {
 
     /// Whether the work started by [`Replica::about_to_stop`] is complete.
     pub fn may_stop(&self) -> bool {
-        !self.is_handing_over() && !self.raft().is_some_and(|raft| self.local.rules.is_logging_time(raft))
+        let is_logging_time = self.raft().is_some_and(|raft| self.local.rules.is_logging_time(raft));
+        !self.is_handing_over() && !is_logging_time && !self.local.witness.holds_stop()
     }
 
     /// Has a sole member write its last safety copy (C-201). Call this once requests have ended, and after each batch

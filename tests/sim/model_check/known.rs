@@ -304,6 +304,7 @@ fn code(node_input: NodeInput) -> u32 {
         Step::Change(Change::Admit(disk)) => 0x110 + u32::from(disk),
         Step::Change(Change::Promote(disk)) => 0x120 + u32::from(disk),
         Step::Change(Change::Remove(disk)) => 0x130 + u32::from(disk),
+        Step::Change(Change::Demote(disk)) => 0x160 + u32::from(disk),
         Step::Crash { written, meta } => 0x200 + 2 * u32::from(written) + u32::from(meta),
     };
     1 << 16 | code

@@ -41,6 +41,8 @@ pub enum Change {
     /// Sets the witness, and begins an epoch.
     Arm,
     Disarm,
+    /// Takes the vote of a pair's member without a ticket.
+    Demote(u8),
 }
 
 impl Topology {
@@ -93,7 +95,8 @@ impl Topology {
     /// Returns every valid change that keeps `leader` as a voter.
     pub fn changes(self, leader: usize, current: &Configuration) -> Vec<Change> {
         let disks = (0..self.disks() as u8).filter(|disk| usize::from(*disk) != leader);
-        let changes = disks.flat_map(|disk| [Change::Admit(disk), Change::Promote(disk), Change::Remove(disk)]);
+        let changes = disks
+            .flat_map(|disk| [Change::Admit(disk), Change::Promote(disk), Change::Remove(disk), Change::Demote(disk)]);
         let is_possible = |change: &Change| {
             change.after(self, current).is_some_and(|next| next.voters.contains(&self.member(leader)))
         };
@@ -115,6 +118,12 @@ impl Change {
                 return (current.voters.len() == 2).then_some(next);
             }
             Self::Disarm => return std::mem::take(&mut next.pairing.is_armed).then_some(next),
+            // Raft makes this configuration itself, so only the voters matter.
+            Self::Demote(disk) => {
+                let is_pair = current.voters.len() == 2 && current.pairing.witness.is_some();
+                next.voters.retain(|voter| *voter != of(disk));
+                return (is_pair && next.voters.len() == 1).then_some(next);
+            }
             Self::Admit(disk) => MemberChange::Admit { member: of(disk), is_to_vote: true },
             Self::Promote(disk) => MemberChange::Promote { node: of(disk).id, incarnation: of(disk).incarnation },
             Self::Remove(disk) => MemberChange::Remove { node: of(disk).id, incarnation: of(disk).incarnation },

@@ -176,6 +176,10 @@ impl Node {
                 self.raft.propose(self.clock, proposal).map_err(|error| format!("{error:?}"))?;
                 self.settle(sent)
             }
+            Step::Change(Change::Demote(_)) => match pair::demote_partner(&mut self.raft, self.clock) {
+                Ok(_) | Err(ChangeRefused::Busy | ChangeRefused::Armed) => self.settle(sent),
+                Err(error) => Err(format!("{error:?}")),
+            },
             Step::Change(change) => {
                 let next =
                     change.after(self.setting.topology, self.raft.configuration()).expect("the event is possible");

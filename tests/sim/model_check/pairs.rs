@@ -1,4 +1,4 @@
-//! Model checking of two voters with a witness (C-381 to C-389).
+//! Model checking of two voters with a witness (C-381 to C-390).
 //!
 //! Either member may claim at any time, and its result may arrive at any later time or never. An operator may vouch for
 //! any data directory that is no copy. The claim itself, and an emptied bucket, are in [`claims`](super::claims).
@@ -53,6 +53,13 @@ fn alone(model: &mut Model) -> World {
     starts::step(model, &mut world, 1, Step::Hold(1));
     starts::replicate(model, &mut world, &[1]);
     starts::replicate(model, &mut world, BOTH);
+    world
+}
+
+/// Node 0 leads, and both nodes have stored the end of epoch 1.
+fn disarmed(model: &mut Model) -> World {
+    let mut world = armed(model);
+    commit(model, &mut world, 0, Change::Disarm);
     world
 }
 
@@ -164,6 +171,15 @@ fn an_epoch_ends_by_a_claim_or_by_disarming_and_the_next_begins_c385() {
     assert!(explored.leaders > 0 && explored.commits > 0, "{explored}");
 }
 
+/// The search of two epochs also disarms and demotes, beside claims.
+#[test]
+fn a_disarmed_pair_demotes_a_member_while_either_crashes_c390() {
+    let narrow = Bounds { writes: 1, left: Budget { changes: 1, crashes: 1, ..QUIET }, ..PROMPT };
+    let election = Bounds { term: 3, left: Budget { changes: 2, timeouts: 1, ..narrow.left }, ..narrow };
+    let explored = holds("disarmed", disarmed, narrow, &[election]);
+    assert!(explored.commits > 0, "{explored}");
+}
+
 #[test]
 fn a_sole_voter_promotes_the_other_c384() {
     let narrow = Bounds { term: 3, writes: 1, left: Budget { changes: 1, crashes: 1, ..QUIET }, ..PROMPT };
@@ -233,6 +249,13 @@ mod sabotage {
     fn sabotage_changes_of_an_armed_pair_are_found() {
         counterexample(Bug::ArmsWhileArmed, armed, changes(1), STOPS_SOLE_VOTER);
         counterexample(Bug::ArmedVotersChange, armed, changes(1), "committed twice");
+    }
+
+    #[test]
+    fn sabotage_of_a_demotion_without_a_ticket_is_found() {
+        counterexample(Bug::DemotesWhileArmed, armed, changes(1), "committed");
+        counterexample(Bug::DemotesBeforeCommit, armed, changes(2), "committed");
+        counterexample(Bug::AgreedDemotionRefuted, disarmed, changes(1), "would refuse a rightful snapshot");
     }
 
     #[test]

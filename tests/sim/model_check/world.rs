@@ -408,6 +408,10 @@ impl Model {
             }
             if let (Some((ticket, committed)), None) = (pair::time_alone_to_announce(raft), history.copy) {
                 history.times_alone[ticket.epoch as usize].get_or_insert(committed);
+                let slot = &mut history.tickets[ticket.epoch as usize];
+                if *slot == Slot::Free {
+                    *slot = Slot::Held(id as u8);
+                }
             }
             if let (Some(entry), None) = (pair::lost_time_alone(raft), history.copy) {
                 return Err(format!("node {id} reports the loss of {entry:?}, and no disk is a copy"));

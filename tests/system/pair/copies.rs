@@ -18,10 +18,11 @@ fn reverted_survivor(name: &str) -> Pair {
     let mut pair = Pair::start(name);
     let [data, copy, latest] = [pair.data(0), pair.dir.join("copy"), pair.dir.join("latest")];
     pair.succeed("put before 1");
-    // Without the bucket, neither goes on alone when the other stops.
-    pair.store.set_mode(Mode::Denies);
-    (0..2).for_each(|node| pair.stop(node, LONG));
-    pair.store.set_mode(Mode::Works);
+    // Neither goes on alone, and the copy is that of a clean stop.
+    lose_power(&mut pair);
+    pair.start_node(0);
+    wait_for_problem(&pair, "`raftkv witness claim`");
+    pair.stop(0, LONG);
     assert!(Command::new("cp").arg("-a").args([&data, &copy]).status().expect("cp runs").success());
     pair.start_node(0);
     wait_for_problem(&pair, "`raftkv witness claim`");

@@ -336,6 +336,7 @@ impl Member {
     pub fn about_to_stop(&mut self, now: Time, local: &mut Local) {
         let mut appender = appender!(&mut self.raft, local);
         self.leadership.about_to_stop(now, &mut appender, &local.settings);
+        local.witness.about_to_stop(now, &self.raft);
     }
 
     pub fn hand_over(&mut self, now: Time, local: &mut Local) {

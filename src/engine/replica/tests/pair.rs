@@ -10,6 +10,8 @@ use super::members::member;
 use super::*;
 use crate::limits::WITNESS_CHANGE_MS;
 
+mod stops;
+
 const ELECTION_TIMEOUT: Span = Span::millis(300);
 const STEP: Span = Span::millis(10);
 /// The only bucket that exists.

@@ -3,6 +3,7 @@
 use base::time::{Span, Time};
 use protocol::configuration::Configuration;
 use protocol::pair::{WITNESS_LEVEL, Witness};
+use raft::Raft;
 use raft::safety::pair;
 
 use crate::limits;
@@ -62,6 +63,13 @@ pub fn with_witness(witness: Option<Witness>, appender: &Appender<'_>) -> Result
     check_membership(&next, appender).map(|()| next)
 }
 
+/// Leader: appends the end of the armed epoch. Returns whether it has.
+pub fn disarm(now: Time, raft: &mut Raft) -> bool {
+    let mut next = Configuration::clone(raft.configuration());
+    next.pairing.is_armed = false;
+    raft.change(now, next).is_ok()
+}
+
 impl Arming {
     /// Gives the new witness another id, for an attempt to create its marker. Returns that witness.
     pub fn give_new_id(&mut self, id: u64) -> Witness {
@@ -96,9 +104,7 @@ impl Arming {
             if does_change_wait {
                 self.arms_at = now + timeout.times(limits::DISARMED_FOR_CHANGE_TIMEOUTS);
             }
-            let mut next = Configuration::clone(current);
-            next.pairing.is_armed = false;
-            return appender.raft.change(now, next).is_ok();
+            return disarm(now, appender.raft);
         }
         let may_arm = current.voters.len() == 2 && now >= self.arms_at;
         if let Some(new) = marked {

@@ -17,13 +17,14 @@
 //! While both members work, each writes the notice of a new epoch, and checks that its ticket can still be won.
 //!
 //! The work has three parts. `reporting` watches the other member, `arming` makes the leader's changes of the pairing,
-//! and `tasks` has the requests to the bucket.
+//! and `tasks` has the requests to the bucket. `stop` lets a member go without the bucket.
 
 mod arming;
 mod claim;
 mod inspection;
 mod partner;
 mod reporting;
+mod stop;
 mod tasks;
 
 use base::time::{Span, Time};
@@ -36,6 +37,7 @@ use raft::{AppendSequence, Raft};
 use self::arming::{Arming, NewWitness, Probation, with_witness};
 use self::inspection::ticket_of_interest;
 use self::reporting::Reporting;
+use self::stop::OwnStop;
 use self::tasks::BucketTasks;
 use super::appender::Appender;
 use super::formation::Formation;
@@ -51,6 +53,7 @@ pub struct WitnessClient {
     arming: Arming,
     probation: Probation,
     tasks: BucketTasks,
+    stop: Option<OwnStop>,
     /// The last term in which this process has led.
     led: Term,
     condition: PairCondition,
@@ -64,6 +67,7 @@ impl WitnessClient {
             arming: Arming::default(),
             probation: Probation::default(),
             tasks: BucketTasks::new(settings),
+            stop: None,
             led: Term(0),
             condition: PairCondition::default(),
             next_deadline: Time::NEVER,
@@ -133,6 +137,17 @@ impl WitnessClient {
         is_accepted
     }
 
+    pub fn about_to_stop(&mut self, now: Time, raft: &Raft) {
+        if self.is_in_use(raft) {
+            self.stop.get_or_insert(OwnStop::new(now));
+        }
+    }
+
+    /// Whether the process must not exit yet, because the other member needs it in order to go on alone.
+    pub fn holds_stop(&self) -> bool {
+        self.stop.as_ref().is_some_and(|stop| stop.is_held)
+    }
+
     /// Notes that bytes have arrived from a peer.
     #[inline]
     pub fn heard(&mut self, now: Time, from: NodeId) {
@@ -171,7 +186,11 @@ impl WitnessClient {
         let has_demoted = appender.raft.configuration().pairing.demoted.is_some();
         self.probation.update(now, has_demoted, self.reporting.is_partner_leaving(), timeout);
         self.reporting.watch_partner(now, appender.raft, appender.formation);
-        self.reporting.report_if_due(now, disk, appender, settings.tuning.heartbeat, effects);
+        let awaits_demotion = match &mut self.stop {
+            Some(stop) => stop.advance(now, self.reporting.partner.as_ref(), appender.raft, timeout),
+            None => false,
+        };
+        self.reporting.report_if_due(now, disk, awaits_demotion, appender, settings.tuning.heartbeat, effects);
 
         self.tasks.inspections.note_leader(appender.raft);
         let wait_ends = self.tasks.inspections.release_elections_if_due(now, appender.raft);
@@ -186,7 +205,9 @@ impl WitnessClient {
         if appender.raft.configuration().pairing.witness.is_some() || self.is_setting_witness() {
             // The reports wake the node often enough for the timers that need not be exact.
             let times = [self.reporting.next_report, claims_at, self.tasks.next_deadline(), wait_ends];
-            self.next_deadline = times.into_iter().filter(|time| *time > now).min().unwrap_or(Time::NEVER);
+            let of_stop = self.stop.iter().flat_map(OwnStop::deadlines);
+            self.next_deadline =
+                times.into_iter().chain(of_stop).filter(|time| *time > now).min().unwrap_or(Time::NEVER);
         }
         self.update_condition(appender.raft, effects)
     }
@@ -208,6 +229,15 @@ impl WitnessClient {
                 self.tasks.inspections.forget();
             }
         }
+        let do_both_work = !disk.is_stalled && self.reporting.does_partner_work(now, timeout);
+        let has_witness = appender.raft.configuration().pairing.witness.is_some();
+        if appender.raft.is_leader() && has_witness && self.reporting.does_partner_await_demotion() {
+            // Any other change waits, and arming again would undo the first step. The conditions are those of a claim.
+            if !appender.rules.is_read_only() {
+                effects.more |= stop::let_partner_go(now, do_both_work && !disk.is_stopping, appender.raft);
+            }
+            return;
+        }
         if !appender.raft.is_leader() || disk.is_stopping {
             self.arming.new_witness = None;
             return;
@@ -216,7 +246,6 @@ impl WitnessClient {
             self.led = appender.raft.term();
             self.tasks.begin_term();
         }
-        let do_both_work = !disk.is_stalled && self.reporting.does_partner_work(now, timeout);
         if do_both_work && !self.is_setting_witness() {
             self.renew_used_ticket(now, appender.raft, effects);
         }

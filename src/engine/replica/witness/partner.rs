@@ -72,11 +72,20 @@ impl Partner {
         silent_at.min(self.disconnected_since.map_or(Time::NEVER, |since| since + disconnected))
     }
 
+    pub fn awaits_demotion(&self) -> bool {
+        self.report.is_some_and(|report| report.awaits_demotion)
+    }
+
+    /// Whether the partner is connected, and its last report is fresh.
+    pub fn is_near(&self, now: Time, election_timeout: Span) -> bool {
+        self.disconnected_since.is_none() && now.since(self.heard) < election_timeout.half()
+    }
+
     /// Whether the partner would store an entry now. A pair that has begun to disarm tolerates no failure.
     pub fn works(&self, now: Time, election_timeout: Span) -> bool {
         let Some(report) = self.report else { return false };
-        let is_near = self.disconnected_since.is_none() && now.since(self.heard) < election_timeout.half();
-        is_near && !report.is_stalled && !report.is_hung && !report.is_leaving
+        let stays = !report.is_leaving || report.awaits_demotion;
+        self.is_near(now, election_timeout) && stays && !report.is_stalled && !report.is_hung
     }
 }
 

@@ -68,12 +68,14 @@ impl Reporting {
         &mut self,
         now: Time,
         disk: DiskReport,
+        awaits_demotion: bool,
         Appender { raft, formation, .. }: &Appender<'_>,
         interval: Span,
         effects: &mut Effects,
     ) {
         let is_leaving = disk.is_stopping && !raft.is_leader();
-        if now < self.next_report && is_leaving == self.own.is_leaving {
+        let has_news = is_leaving != self.own.is_leaving || awaits_demotion != self.own.awaits_demotion;
+        if now < self.next_report && !has_news {
             return;
         }
         self.next_report = now + interval;
@@ -82,6 +84,7 @@ impl Reporting {
         self.own.is_stalled = disk.is_stalled;
         self.own.is_hung = wait >= Span::millis(limits::SYNC_HUNG_MS) && !disk.is_short_of_space;
         self.own.is_leaving = is_leaving;
+        self.own.awaits_demotion = awaits_demotion;
         let configuration = raft.configuration();
         if configuration.pairing.witness.is_none() || configuration.voters.len() > 2 {
             return;
@@ -95,6 +98,10 @@ impl Reporting {
 
     pub fn is_partner_leaving(&self) -> bool {
         self.partner.as_ref().is_some_and(Partner::is_leaving)
+    }
+
+    pub fn does_partner_await_demotion(&self) -> bool {
+        self.partner.as_ref().is_some_and(Partner::awaits_demotion)
     }
 
     /// Whether the partner would store an entry now.

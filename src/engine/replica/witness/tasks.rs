@@ -37,6 +37,9 @@ enum Task {
     Inspect(Ticket),
     /// Creates the notice of an epoch whose arming is committed (C-388).
     Announce(Ticket),
+    /// Creates the ticket of a time alone that has begun without one (C-390). An inspection looks for a time alone only
+    /// if the ticket exists, and a copy from the armed epoch could otherwise win it.
+    UseUpTicket(Ticket),
     /// Creates the object of a time alone whose demotion is committed (C-389).
     AnnounceAlone(Ticket),
     /// Creates the marker of a new witness.
@@ -106,13 +109,20 @@ impl BucketTasks {
         }
         let announcement = match pair::ticket_to_announce(raft) {
             Some(ticket) => Some(Task::Announce(ticket)),
-            None => pair::time_alone_to_announce(raft).map(|(ticket, _)| Task::AnnounceAlone(ticket)),
+            None => pair::time_alone_to_announce(raft).map(|(ticket, _)| self.next_announcement_alone(ticket)),
         };
         if announcement.is_some() && announcement != self.announced {
             return announcement;
         }
         let ticket = ticket_of_interest(raft)?;
         if self.inspections.is_due(now, ticket) { Some(Task::Inspect(ticket)) } else { None }
+    }
+
+    /// The ticket of a time alone comes before its object.
+    fn next_announcement_alone(&self, ticket: Ticket) -> Task {
+        let has_won = self.claim_for(ticket).is_some_and(|claim| claim.is_won());
+        let has_created = [Task::UseUpTicket(ticket), Task::AnnounceAlone(ticket)].map(Some).contains(&self.announced);
+        if has_won || has_created { Task::AnnounceAlone(ticket) } else { Task::UseUpTicket(ticket) }
     }
 
     fn begin(&mut self, now: Time, task: Task, raft: &mut Raft, effects: &mut Effects) {
@@ -133,7 +143,7 @@ impl BucketTasks {
                 work.inspection = Some(Inspection::of_next(ticket.epoch));
             }
             Task::Inspect(ticket) => work.inspection = Some(Inspection::of_present(ticket.epoch)),
-            Task::Announce(_) | Task::AnnounceAlone(_) | Task::Mark => {}
+            Task::Announce(_) | Task::UseUpTicket(_) | Task::AnnounceAlone(_) | Task::Mark => {}
         }
         self.work = Some(work);
     }
@@ -151,6 +161,7 @@ impl BucketTasks {
             Task::Claim(_) => self.claim.and_then(|(_, claim)| claim.action()).expect("it is undecided"),
             Task::Inspect(_) => BucketAction::Read(work.inspection.expect("it has begun").object()),
             Task::Announce(ticket) => BucketAction::Create(BucketObject::Notice(ticket.epoch), Holder::NOBODY),
+            Task::UseUpTicket(ticket) => BucketAction::Create(BucketObject::Ticket(ticket.epoch), self.own),
             Task::AnnounceAlone(ticket) => {
                 let committed = pair::time_alone_to_announce(raft).map(|(_, committed)| committed);
                 BucketAction::Create(BucketObject::Alone(ticket.epoch), Holder { committed, ..self.own })
@@ -196,7 +207,10 @@ impl BucketTasks {
                     self.inspections.record(now, ticket, state, raft);
                 }
             }
-            (Task::Announce(_) | Task::AnnounceAlone(_), BucketAnswer::Created | BucketAnswer::Exists) => {
+            (
+                Task::Announce(_) | Task::UseUpTicket(_) | Task::AnnounceAlone(_),
+                BucketAnswer::Created | BucketAnswer::Exists,
+            ) => {
                 self.announced = Some(work.task);
                 self.work = None;
             }

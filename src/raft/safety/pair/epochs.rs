@@ -40,9 +40,13 @@ pub fn take_refused_change(raft: &mut Raft) -> bool {
 
 /// Whether a voter of `settled` can have been demoted by the time of `later` (C-387).
 pub(crate) fn may_have_demoted(settled: &Configuration, later: &Configuration) -> bool {
-    let is_later_epoch = later.pairing.epoch > settled.pairing.epoch;
-    let is_same_armed_epoch = later.pairing.epoch == settled.pairing.epoch && settled.pairing.is_armed;
-    is_later_epoch || is_same_armed_epoch
+    let before = &settled.pairing;
+    let after = &later.pairing;
+    // With a witness, the promotion that ends a time alone begins the next epoch. A time alone under the same witness
+    // and in the same epoch therefore comes after `settled`, whether a ticket or a disarming has led to it.
+    let would_have_armed = before.can_arm() && before.witness == after.witness;
+    let follows_in_epoch = after.epoch == before.epoch && (before.is_armed || would_have_armed);
+    after.epoch > before.epoch || follows_in_epoch
 }
 
 /// Whether `next` has the member with the same disk, and still without a vote.
@@ -53,6 +57,8 @@ fn stays_learner(current: &Configuration, next: &Configuration, node: NodeId) ->
 
 #[cfg(test)]
 mod tests {
+    use protocol::pair::Witness;
+
     use super::*;
 
     fn in_epoch(epoch: u64, is_armed: bool) -> Configuration {
@@ -67,5 +73,17 @@ mod tests {
         let follows = |settled| [3, 4, 5].map(|epoch| may_have_demoted(&settled, &in_epoch(epoch, false)));
         assert_eq!(follows(in_epoch(4, true)), [false, true, true]);
         assert_eq!(follows(in_epoch(4, false)), [false, false, true]);
+    }
+
+    #[test]
+    fn a_disarmed_epoch_explains_a_demotion_only_under_the_same_witness_c387() {
+        let with_witness = |id| {
+            let mut configuration = in_epoch(4, false);
+            configuration.pairing.witness = Some(Witness { id, ..Witness::default() });
+            configuration
+        };
+        assert!(may_have_demoted(&with_witness(1), &with_witness(1)));
+        assert!(!may_have_demoted(&with_witness(2), &with_witness(1)));
+        assert!(!may_have_demoted(&in_epoch(4, false), &with_witness(1)), "it was promoted without a witness");
     }
 }

@@ -1,4 +1,4 @@
-//! Two voters, either of which can go on alone (C-380 to C-389).
+//! Two voters, either of which can go on alone (C-380 to C-390).
 //!
 //! With two voters, every committed entry is on both disks. Either could therefore continue without the other, if it
 //! knew that the other never will. A *witness* decides that: it gives one *ticket* for each *epoch*. The replica
@@ -20,26 +20,29 @@
 //! The members never hold usable tickets of different epochs. An epoch begins either at a sole voter, while the other
 //! member cannot claim, or after both have stored the end of the previous one.
 //!
-//! This file has the claim, in the order in which it happens. Three rules support it:
+//! This file has the claim, in the order in which it happens. Further rules stand beside it:
 //!
 //! | module | rule |
 //! |---|---|
+//! | `demotion` | A member that stops gives up its vote without a ticket. |
 //! | `epochs` | The voters do not change during an epoch, and epochs do not overlap. |
 //! | `evidence` | A process claims, or leads alone, only once it knows that its data directory is no older copy. |
 //! | `time_alone` | Two members do not elect a leader that lacks what one of them has committed alone. |
 
+mod demotion;
 mod epochs;
 mod evidence;
 mod time_alone;
 
 use base::time::Time;
-use protocol::NodeId;
 use protocol::configuration::{Configuration, Learner};
 use protocol::pair::Ticket;
+use protocol::{EntryId, NodeId};
 
 use self::time_alone::TimeAlone;
-use crate::{Raft, Role};
+use crate::{ChangeRefused, Raft, Role};
 
+pub use self::demotion::demote_partner;
 pub use self::epochs::take_refused_change;
 pub(crate) use self::epochs::{check_change, may_have_demoted};
 pub use self::evidence::{assume_current, is_current, note_end_of_learner, ticket_to_announce, ticket_to_check};
@@ -150,17 +153,23 @@ fn lead_alone(raft: &mut Raft, now: Time) {
     base::mark!("raft: gone on alone");
     raft.pair.ticket = None;
     raft.lead(now);
+    append_demotion(raft, now).expect("a new leader is not handing over");
+}
+
+/// Leader: makes itself the sole voter.
+fn append_demotion(raft: &mut Raft, now: Time) -> Result<EntryId, ChangeRefused> {
     let alone = without_other_voter(raft.configuration(), raft.settings.id);
-    let demotion = raft.append_configuration(now, alone).expect("a new leader is not handing over");
+    let demotion = raft.append_configuration(now, alone)?;
     // No entries are sent until the demotion is durable. A member with a demotion that its author has lost would
     // neither campaign nor vote for the author (C-384).
-    let Role::Leader(leader) = &mut raft.role else { unreachable!("it has just begun to lead") };
+    let Role::Leader(leader) = &mut raft.role else { unreachable!("it has appended an entry") };
     leader.withheld = demotion.index;
+    Ok(demotion)
 }
 
 /// The configuration that ends the epoch. The other voter is a learner, which is promoted once it has caught up.
-fn without_other_voter(armed: &Configuration, own: NodeId) -> Configuration {
-    let mut alone = armed.clone();
+fn without_other_voter(pair: &Configuration, own: NodeId) -> Configuration {
+    let mut alone = pair.clone();
     let position = alone.voters.iter().position(|voter| voter.id != own).expect("a pair has two");
     let member = alone.voters.remove(position);
     alone.pairing.is_armed = false;

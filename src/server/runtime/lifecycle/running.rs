@@ -28,7 +28,10 @@ impl Server {
         self.supervisor.stopping();
         // A leader transfers leadership first, so that clients wait for a few round trips and not for an election timeout.
         self.threads.iter().flatten().for_each(Running::wake);
-        let _ = self.handed_over.recv_timeout(Duration::from_millis(limits::HANDOVER_MS_MAX));
+        let (configuration, _) = self.process.published.pair();
+        let is_pair = configuration.pairing.witness.is_some() && configuration.voters.len() == 2;
+        let wait_ms = if is_pair { limits::PAIR_HANDOVER_MS_MAX } else { limits::HANDOVER_MS_MAX };
+        let _ = self.handed_over.recv_timeout(Duration::from_millis(wait_ms));
         self.threads.into_iter().for_each(end);
     }
 

@@ -16,6 +16,8 @@ enum Failure {
     PowerCut,
     Pause,
     Stop,
+    /// Two failures, but the members can still agree (C-390).
+    StopWithoutBucket,
     HungDisk,
     /// Each sync takes longer than an election timeout, which is no reason to claim.
     SlowDisk,
@@ -49,7 +51,18 @@ impl World {
             }
         } else if let Some(voters) = self.tolerant_pair().filter(|_| now > self.pair.fails_until) {
             use Failure::*;
-            let failure = self.random.pick(&[Kill, PowerCut, Pause, Stop, HungDisk, SlowDisk, Link, Site, Bucket]);
+            let failure = self.random.pick(&[
+                Kill,
+                PowerCut,
+                Pause,
+                Stop,
+                StopWithoutBucket,
+                HungDisk,
+                SlowDisk,
+                Link,
+                Site,
+                Bucket,
+            ]);
             let node = self.random.pick(&voters);
             voters.into_iter().for_each(|id| self.copy_directory(id));
             self.begin_failure(failure, node);
@@ -58,8 +71,11 @@ impl World {
 
     fn begin_failure(&mut self, failure: Failure, node: u32) {
         self.log(|| format!("single failure: {failure:?} at node {node}"));
-        let detection =
-            if failure == Failure::HungDisk { Span::millis(engine::limits::SYNC_HUNG_MS) } else { Span::ZERO };
+        let detection = match failure {
+            Failure::HungDisk => Span::millis(engine::limits::SYNC_HUNG_MS),
+            Failure::StopWithoutBucket => Span::millis(engine::limits::STOP_CLAIM_MS),
+            _ => Span::ZERO,
+        };
         let limit = self.profile.election_timeout().times(RESUMES_WITHIN_TIMEOUTS) + detection;
         // The failure outlasts the poll that judges it.
         let lasts = limit + super::POLL_INTERVAL.times(2);
@@ -68,7 +84,11 @@ impl World {
         match failure {
             Failure::Kill | Failure::PowerCut => self.crash(node, failure == Failure::PowerCut, lasts),
             Failure::Pause => self.nodes[node as usize].paused_until = until,
-            Failure::Stop => self.stop(node, lasts),
+            Failure::Stop => self.stop_without_fault(node, lasts),
+            Failure::StopWithoutBucket => {
+                self.pair.bucket.fails_until.extend([(0, until), (1, until)]);
+                self.stop_without_fault(node, lasts);
+            }
             Failure::HungDisk => self.nodes[node as usize].disk_hangs_until = until,
             Failure::SlowDisk => self.nodes[node as usize].slow_disk = self.profile.election_timeout().times(3).half(),
             Failure::Link => self.isolate(node),
@@ -84,8 +104,9 @@ impl World {
 
     fn judge_failure(&mut self, failing: Failing) {
         let Failing { failure, node, commit_before, .. } = failing;
-        // A leader whose follower has just been slow may keep its role, and serves until its process exits.
-        let still_leads = failure == Failure::Stop && self.nodes[node as usize].leads();
+        // A leader whose follower has just been slow may keep its role. A server would exit, as in a kill.
+        let is_stop = matches!(failure, Failure::Stop | Failure::StopWithoutBucket);
+        let still_leads = is_stop && self.nodes[node as usize].leads();
         let keeps_both = matches!(failure, Failure::Bucket | Failure::SlowDisk);
         let may_lead = |id: u32| id != node || keeps_both || still_leads || failure == Failure::Link;
         let voters = if keeps_both || still_leads { 2 } else { 1 };

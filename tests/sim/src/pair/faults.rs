@@ -2,12 +2,12 @@
 
 use base::time::Span;
 
-use super::{PairEvent, configuration};
+use super::configuration;
 use crate::nemesis::{Nemesis, links_of};
 use crate::network::SlowLink;
 use crate::random::Random;
 use crate::schedule::MemberOperation;
-use crate::world::{Event, World};
+use crate::world::World;
 
 /// The rate (per mille) of polls with a fault.
 const FAULTS: u64 = 150;
@@ -47,7 +47,11 @@ pub fn draw(seed: u64) -> Vec<Fault> {
     add(200, 1, "mistyped witness", |world, _| world.mistype_witness());
     add(400, 1, "witness removed", |world, _| world.remove_witness());
     add(800, 1, "vouch", World::vouch);
-    add(800, 1, "stop", |world, id| world.stop(id, Span::millis(400)));
+    add(800, 1, "stop", |world, id| world.stop(id, Span::secs(1)));
+    add(600, 2, "stop without the bucket", |world, id| {
+        (0..2).for_each(|id| world.cut_off_from_bucket(id));
+        world.stop(id, Span::secs(1));
+    });
     add(800, 1, "freeze", World::freeze);
     add(800, 1, "unreachable", |world, id| {
         let is_on = world.random.chance(TURNED_ON);
@@ -97,12 +101,6 @@ impl World {
 
     pub(super) fn isolate(&mut self, id: u32) {
         self.network.partition(&mut self.queue, links_of(id, self.profile.nodes));
-    }
-
-    /// Begins an orderly stop, which ends after `span`.
-    pub(super) fn stop(&mut self, node: u32, span: Span) {
-        self.operate(node, |replica, now| replica.about_to_stop(now));
-        self.queue.after(span, Event::Pair(PairEvent::Exit { node, life: self.nodes[node as usize].life }));
     }
 
     pub(super) fn end_slowness(&mut self, id: u32) {

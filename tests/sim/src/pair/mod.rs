@@ -9,6 +9,7 @@ mod checks;
 mod copies;
 mod failures;
 mod faults;
+mod stops;
 
 use base::time::{Span, Time};
 use engine::replica::{BucketAction, BucketAnswer, Replica};
@@ -21,6 +22,7 @@ use self::bucket::{Bucket, Caller};
 use self::copies::{Backup, Latest};
 use self::failures::Failing;
 use self::faults::Fault;
+use self::stops::Stop;
 use crate::node::Node;
 use crate::phases::Phase;
 use crate::profile::Profile;
@@ -43,11 +45,8 @@ pub enum PairEvent {
         caller: Caller,
         answer: BucketAnswer,
     },
-    /// A process that has announced its stop exits.
-    Exit {
-        node: u32,
-        life: u32,
-    },
+    /// A process that has announced its stop exits, if it may.
+    Exit(Stop),
 }
 
 #[derive(Default)]
@@ -63,6 +62,8 @@ pub struct PairSimulation {
     wants_new_witness: bool,
     /// Until this time, the operator leaves the cluster without a witness.
     sets_witness_from: Time,
+    /// The number of processes that are stopping. The pair may be disarmed at any moment then (C-390).
+    stopping: u32,
     /// The newest entry by which a member has gone on alone.
     demotion: Option<EntryId>,
     /// The follower that was restarted after the last write, and the last time at which it had no leader.
@@ -121,8 +122,7 @@ impl World {
             PairEvent::Poll => self.poll_pair(),
             PairEvent::Lands { caller, witness, action, is_late } => self.land(caller, witness, action, is_late),
             PairEvent::Answer { caller, answer } => self.answer_caller(caller, answer),
-            PairEvent::Exit { node, life } if self.runs(node, life) => self.crash(node, false, Span::secs(1)),
-            PairEvent::Exit { .. } => {}
+            PairEvent::Exit(stop) => self.exit_if_done(stop),
         }
     }
 
@@ -226,7 +226,7 @@ impl World {
         let ticket = self.oracle.configuration().filter(|members| members.learners.is_empty())?.pairing.ticket()?;
         let bucket = &self.pair.bucket;
         let is_bucket_ready = bucket.can_be_won(ticket) && bucket.in_flight == 0 && !bucket.ignores_condition;
-        self.able_voters().filter(|_| is_bucket_ready && !self.is_any_disk_harmed())
+        self.able_voters().filter(|_| is_bucket_ready && !self.is_any_disk_harmed() && self.pair.stopping == 0)
     }
 }
 
