@@ -206,7 +206,10 @@ fn ids(membership: &Configuration) -> Vec<NodeId> {
 }
 
 fn member(membership: &Configuration, id: NodeId, settings: &Settings) -> Built<Member> {
-    describe(id, &description(membership, id, settings), engine::replica::is_listed_as_learner(membership, id))
+    // Go clients that sync their endpoints forget a learner, and would miss this member when the other one stops.
+    let is_demoted = membership.pairing.demoted == Some(id);
+    let is_learner = engine::replica::is_listed_as_learner(membership, id) && !is_demoted;
+    describe(id, &description(membership, id, settings), is_learner)
 }
 
 /// Describes a member. What a node with raftkv's own settings has not published is derived from its id and addresses.

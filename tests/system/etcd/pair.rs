@@ -1,4 +1,4 @@
-//! A witness under etcd's flags, whose deployer knows nothing of it.
+//! A witness behind the etcd port, whose clients and deployers know nothing of it.
 
 use protocol::pair::WITNESS_LEVEL;
 use serde_json::{Value, json};
@@ -7,7 +7,7 @@ use support::bucket::FakeStore;
 use super::deployed::Deployed;
 use super::{Gateway, LONG, b64};
 use crate::harness::{succeeded, wait_until};
-use crate::pair::{BUCKET, LOCATION, credentials, fails_over};
+use crate::pair::{BUCKET, LOCATION, Pair, credentials, fails_over};
 
 fn peer_url(deployed: &Deployed, node: usize) -> String {
     format!("http://{}", deployed.cluster.ports.peer(node))
@@ -34,6 +34,20 @@ fn join(deployed: &mut Deployed, node: usize) -> Value {
     wait_until(LONG, "the promotion", || gateway.try_call("cluster/member/promote", json!({ "ID": id })).is_ok());
     deployed.wait_until_ready(node);
     id
+}
+
+/// Go clients that sync their endpoints forget each learner.
+#[test]
+fn a_demoted_member_is_listed_as_a_voter() {
+    let mut pair = Pair::prepare("etcd-pair-listed", 2, &[], FakeStore::start(BUCKET));
+    super::start_all(&mut pair);
+    pair = pair.with_witness();
+    pair.kill(1);
+    let mut gateway = Gateway::connect(&pair, 0);
+    let put = json!({ "key": b64(b"alone"), "value": b64(b"1") });
+    wait_until(LONG, "the survivor serves", || gateway.try_call("kv/put", put.clone()).is_ok());
+    let members = gateway.call("cluster/member/list", json!({}))["members"].as_array().cloned().expect("a list");
+    assert!(members.len() == 2 && members.iter().all(|member| member["isLearner"] != true), "{members:?}");
 }
 
 #[test]

@@ -12,6 +12,8 @@ pub fn awaits_promotion(membership: &Configuration, node: NodeId) -> bool {
 
 /// Whether etcd's member list shows a learner. A member that MemberAdd has added as a voter is listed as one while it
 /// catches up. Only raftkv's own commands show a new voter as a learner.
+///
+/// The reply to MemberList alone makes an exception, and shows the demoted member of a pair as a voter.
 pub fn is_listed_as_learner(membership: &Configuration, node: NodeId) -> bool {
     let has_urls = membership.listing(node).is_some_and(|listing| !listing.description.peer_urls.is_empty());
     awaits_promotion(membership, node) || !has_urls && !membership.is_voter(node)
