@@ -1,17 +1,25 @@
 //! The HTTP client for S3 and for logins. It follows no redirects. Only requests with TLS use a proxy, which therefore
 //! sees no credentials.
 
+#[cfg(test)]
+mod certificate_tests;
+mod tls;
+mod verifier;
+
 use std::net::IpAddr;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use ipnet::IpNet;
 use reqsign_core::HttpSend;
+use ureq::config::Config;
 use ureq::http::{Method, Request, Response, Uri};
-use ureq::tls::{Certificate, PemItem, RootCerts, TlsConfig, parse_pem};
+use ureq::tls::{PemItem, parse_pem};
+use ureq::unversioned::resolver::DefaultResolver;
+use ureq::unversioned::transport::{ConnectProxyConnector, Connector as _, TcpConnector};
 use ureq::{Agent, Body, Proxy, ProxyProtocol};
 
+use self::tls::TlsConnector;
 use crate::host::variable;
 use crate::profile::Profile;
 use crate::{CONNECTIONS_MAX, Error};
@@ -25,6 +33,7 @@ const SYSTEM_CA_FILES: [&str; 3] =
 pub(crate) struct Http {
     direct: Agent,
     proxied: Agent,
+    tls: TlsConnector,
     /// The value of `NO_PROXY`.
     exceptions: String,
 }
@@ -36,7 +45,7 @@ impl Http {
         let files = named.as_deref().map_or(SYSTEM_CA_FILES.to_vec(), |file| vec![file]);
         let pem = files.iter().find_map(|file| std::fs::read(file).ok()).unwrap_or_default();
         let certificates = Vec::from_iter(parse_pem(&pem).filter_map(|item| match item {
-            Ok(PemItem::Certificate(certificate)) => Some(certificate),
+            Ok(PemItem::Certificate(certificate)) => Some(certificate.der().to_vec().into()),
             _ => None,
         }));
         if needs_tls && certificates.is_empty() {
@@ -46,13 +55,14 @@ impl Http {
         let invalid = || Error::usage("HTTPS_PROXY is not http://HOST:PORT or https://HOST:PORT");
         let proxy = in_either_case("HTTPS_PROXY").map(|url| proxy(&url).ok_or_else(invalid)).transpose()?;
         let exceptions = in_either_case("NO_PROXY").unwrap_or_default();
-        Ok(Http { direct: agent(&certificates, None), proxied: agent(&certificates, proxy), exceptions })
+        let tls = TlsConnector::new(certificates);
+        Ok(Http { direct: agent(config(None), &tls), proxied: agent(config(proxy), &tls), tls, exceptions })
     }
 
     /// Returns a client with the same settings, which shares no connection with this one.
     pub(crate) fn with_own_connections(&self) -> Http {
-        let [direct, proxied] = [&self.direct, &self.proxied].map(|agent| agent.config().new_agent());
-        Http { direct, proxied, exceptions: self.exceptions.clone() }
+        let [direct, proxied] = [&self.direct, &self.proxied].map(|shared| agent(shared.config().clone(), &self.tls));
+        Http { direct, proxied, ..self.clone() }
     }
 
     /// Sends a request once.
@@ -114,14 +124,13 @@ pub(crate) fn uses_proxy(uri: &Uri, exceptions: &str) -> bool {
     uri.scheme_str() == Some("https") && !exceptions.split(',').map(str::trim).any(applies)
 }
 
-fn agent(certificates: &[Certificate<'static>], proxy: Option<Proxy>) -> Agent {
-    #[allow(deprecated, reason = "ring lacks post-quantum key exchange, which no other connection has either")]
-    let provider = rustls::crypto::ring::default_provider();
-    let tls = TlsConfig::builder()
-        .root_certs(RootCerts::new_with_certs(certificates))
-        .unversioned_rustls_crypto_provider(Arc::new(provider));
-    let config = Agent::config_builder()
-        .tls_config(tls.build())
+fn agent(config: Config, tls: &TlsConnector) -> Agent {
+    let connector = ().chain(ConnectProxyConnector::default()).chain(TcpConnector::default()).chain(tls.clone());
+    Agent::with_parts(config, connector, DefaultResolver::default())
+}
+
+fn config(proxy: Option<Proxy>) -> Config {
+    Agent::config_builder()
         .proxy(proxy)
         .max_redirects(0)
         .http_status_as_error(false)
@@ -131,8 +140,8 @@ fn agent(certificates: &[Certificate<'static>], proxy: Option<Proxy>) -> Agent {
         .timeout_resolve(Some(SILENCE_MAX))
         .timeout_connect(Some(SILENCE_MAX))
         .timeout_per_read(Some(SILENCE_MAX))
-        .timeout_per_write(Some(SILENCE_MAX));
-    config.build().new_agent()
+        .timeout_per_write(Some(SILENCE_MAX))
+        .build()
 }
 
 #[cfg(test)]

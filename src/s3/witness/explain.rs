@@ -92,8 +92,8 @@ fn unresolved() -> (Kind, &'static str, &'static str) {
 
 fn of_tls(error: &ureq::Error) -> (Kind, &'static str, &'static str) {
     if error.to_string().contains("certificate") {
-        let remedy = "the certificate must be for the endpoint's host, and from a CA of the system or of the file \
-                      that AWS_CA_BUNDLE names for the node's process";
+        let remedy = "the certificate must be for the endpoint's host. Unless it is from a CA of the system, it or \
+                      its CA must be in the file that AWS_CA_BUNDLE names for the node's process";
         (Kind::Other, "invalid certificate", remedy)
     } else {
         (Kind::Other, "TLS failed", "check the endpoint's port, and whether it needs http://")
