@@ -1,9 +1,9 @@
 //! The checks that a store and a key are fit for a witness.
 
-use std::sync::Barrier;
+use std::sync::{Barrier, PoisonError};
 use std::time::{Duration, Instant};
 
-use super::{ATTEMPT_TIME, Store};
+use super::{ATTEMPT_TIME, Store, is_busy, pause_if_busy};
 use crate::Error;
 use crate::error::Kind;
 use crate::http::Http;
@@ -13,6 +13,8 @@ use crate::retry::Backoff;
 const PROBE_CONTENTS: &[u8] = b"raftkv checks that this object cannot be created twice\n";
 const OVERWRITE_CONTENTS: &[u8] = b"raftkv checks that the store accepts writes\n";
 const RACER_CONTENTS: [&[u8]; 2] = [b"first racer\n", b"second racer\n"];
+/// The attempts at one request while the store is busy. The other member may write the same name.
+const BUSY_ATTEMPTS: u32 = 3;
 const RACE_ATTEMPTS: u32 = 4;
 /// No further attempt of a race begins after this time.
 const RACE_RETRY_TIME: Duration = Duration::from_secs(5);
@@ -23,19 +25,21 @@ impl Store {
     /// `name` is created if it is missing, and `NAME-absent` must not exist.
     pub fn probe(&self, name: &str) -> Result<(), Error> {
         self.keys.renew(Instant::now() + ATTEMPT_TIME)?;
-        let is_created = match self.create(name, PROBE_CONTENTS) {
+        let create = || repeat_while_busy(|| self.create(name, PROBE_CONTENTS));
+        let read = |name: &str| repeat_while_busy(|| self.read(name));
+        let is_created = match create() {
             // The other member probes too, or the store has just shown whether it takes checksums.
-            Err(error) if matches!(error.kind, Kind::Status(400 | 409 | 501)) => self.create(name, PROBE_CONTENTS),
+            Err(error) if matches!(error.kind, Kind::Status(400 | 409 | 501)) => create(),
             result => result,
         }?;
-        if is_created && self.create(name, PROBE_CONTENTS)? {
+        if is_created && create()? {
             let why = format!("overwrites an object despite `If-None-Match: *`; {OTHER_STORE}");
             return Err(self.unfit("the store ignores If-None-Match", &why));
         }
-        if self.read(name)?.is_none() {
+        if read(name)?.is_none() {
             return Err(self.unreadable(name));
         }
-        match self.read(&format!("{name}-absent")) {
+        match read(&format!("{name}-absent")) {
             Ok(None) => Ok(()),
             Ok(Some(_)) => {
                 let why = format!("returns the object `{name}-absent`, which raftkv has not written; delete it");
@@ -52,13 +56,14 @@ impl Store {
     /// Checks that the store accepts a write, which a probe does not show: a store whose disk is full or read-only
     /// still refuses an existing name with 412. Returns whether the bucket keeps each such write as a version.
     pub fn overwrite(&self, name: &str) -> Result<bool, Error> {
-        let reply = self.put(&self.http, name, OVERWRITE_CONTENTS, &[])?;
+        let reply =
+            repeat_while_busy(|| self.put(&self.http, name, OVERWRITE_CONTENTS, &[]).inspect_err(pause_if_busy))?;
         // A bucket whose versioning is suspended replaces the version `null`.
         Ok(reply.headers().get("x-amz-version-id").is_some_and(|version| version != "null"))
     }
 
-    /// Lets two writers create the new object `name` at the same time, and fails unless exactly one of them wins. The
-    /// object is deleted if the key may do that. A race that shows nothing is repeated as `NAME-2`, and so on.
+    /// Lets two writers create the new object `name` at the same time, and fails unless exactly one of them wins. A
+    /// race that shows nothing is repeated as `NAME-2`, and so on.
     pub fn race(&self, name: &str) -> Result<(), Error> {
         let mut backoff = Backoff::new(RACE_RETRY_TIME);
         let mut result = self.race_once(name);
@@ -69,6 +74,23 @@ impl Store {
             result = self.race_once(&format!("{name}-{attempt}"));
         }
         result
+    }
+
+    /// Deletes the objects of the races so far, if the key may do that. An object that stays only takes space.
+    ///
+    /// A deletion at the end of each race would need a pause each time, in a store that limits the writes of a name.
+    pub fn delete_races(&self) {
+        let names = std::mem::take(&mut *self.raced.lock().unwrap_or_else(PoisonError::into_inner));
+        for name in &names {
+            if repeat_while_busy(|| self.delete(name).inspect_err(pause_if_busy)).is_err() {
+                return;
+            }
+        }
+    }
+
+    fn delete(&self, name: &str) -> Result<(), Error> {
+        let call = Call { method: "DELETE", name: Some(name), ..Call::default() };
+        self.attempt(&self.http, call)?.map(drop).map_err(|refusal| self.refused(call, &refusal))
     }
 
     fn race_once(&self, name: &str) -> Result<(), Error> {
@@ -90,13 +112,10 @@ impl Store {
             })?;
             Ok([racer(&self.http, RACER_CONTENTS[0]), rival.join().expect("a request does not panic")])
         })?;
-        let has_object = results.iter().any(Result::is_ok);
-        let result = self.judge(name, results);
-        if has_object {
-            // An object that stays only takes space.
-            let _ = self.attempt(&self.http, Call { method: "DELETE", name: Some(name), ..Call::default() });
+        if results.iter().any(Result::is_ok) {
+            self.raced.lock().unwrap_or_else(PoisonError::into_inner).push(name.to_owned());
         }
-        result
+        self.judge(name, results).inspect_err(pause_if_busy)
     }
 
     fn judge(&self, name: &str, results: [Result<bool, Error>; 2]) -> Result<(), Error> {
@@ -114,13 +133,13 @@ impl Store {
                 return Err(Error::new(Kind::Status(412), "412 for a new object", &why));
             }
         };
-        if self.read(name)?.ok_or_else(|| self.unreadable(name))? != RACER_CONTENTS[winner] {
+        if self.read_over(&self.http, name)?.ok_or_else(|| self.unreadable(name))? != RACER_CONTENTS[winner] {
             return Err(not_atomic("has confirmed one of two simultaneous writes, but has stored the other"));
         }
         match loser {
-            // A store may refuse a write because another one of that object is in progress.
-            Err(error) if !matches!(error.kind, Kind::Status(409 | 429)) => Err(error),
-            _ => Ok(()),
+            // A store may refuse a write because another one of that object is in progress, or has just ended.
+            Err(error) if error.kind == Kind::Status(409) || is_busy(&error) => Ok(()),
+            loser => loser.map(drop),
         }
     }
 
@@ -132,6 +151,17 @@ impl Store {
     fn unfit(&self, brief: &str, why: &str) -> Error {
         Error::new(Kind::Other, brief, &format!("{} {why}", self.shown()))
     }
+}
+
+/// Repeats a request, which has paused if the store was busy. Unlike a claim, a check does not count its writes.
+fn repeat_while_busy<T>(request: impl Fn() -> Result<T, Error>) -> Result<T, Error> {
+    for _ in 1..BUSY_ATTEMPTS {
+        match request() {
+            Err(error) if is_busy(&error) => {}
+            result => return result,
+        }
+    }
+    request()
 }
 
 /// Whether another attempt may succeed. After 400 and 501, it differs in its checksum.

@@ -5,6 +5,9 @@
 //! redirect. If a gateway repeats a write, the caller sees a refusal and then reads its own ticket, as after a lost
 //! reply. Only a read is repeated here, because MinIO closes the connection after a 412, and that news takes time to
 //! arrive.
+//!
+//! A store that answers 429 or 503 is *busy*. A call that gets such an answer pauses before it returns the error, so no
+//! caller's next attempt comes too early. A pause before the next request would instead use up that request's time.
 
 mod checks;
 mod explain;
@@ -17,6 +20,7 @@ mod location;
 mod tests;
 
 use std::path::PathBuf;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
@@ -35,6 +39,8 @@ pub use location::locate;
 
 /// The most time for one request, with its login, the lookup of the name, the connection and the whole reply.
 pub const ATTEMPT_TIME: Duration = Duration::from_secs(2);
+/// The pause after the answer of a busy store. Cloudflare R2 allows one write a second to one name.
+const BUSY_PAUSE: Duration = Duration::from_secs(1);
 /// The witness's objects have one line.
 const OBJECT_BYTES_MAX: u64 = 4 << 10;
 const REFUSAL_BYTES_MAX: u64 = 64 << 10;
@@ -68,6 +74,8 @@ pub struct Store {
     rival: Http,
     /// A bucket with object lock demands checksums, and some stores refuse them. The last such answer decides.
     sends_checksums: AtomicBool,
+    /// The objects of races that [`Store::delete_races`] has yet to delete.
+    raced: Mutex<Vec<String>>,
 }
 
 /// A successful reply, or the reason for another one.
@@ -89,6 +97,7 @@ impl Store {
             rival: http.with_own_connections(),
             http,
             sends_checksums: AtomicBool::new(profile.wants_checksums()),
+            raced: Mutex::default(),
         })
     }
 
@@ -96,12 +105,12 @@ impl Store {
     ///
     /// After an error, the write may have landed, or may still land.
     pub fn create(&self, name: &str, contents: &[u8]) -> Result<bool, Error> {
-        self.create_over(&self.http, name, contents)
+        self.create_over(&self.http, name, contents).inspect_err(pause_if_busy)
     }
 
     /// Reads an object. Returns `None` only if the store says that the bucket lacks it.
     pub fn read(&self, name: &str) -> Result<Option<Vec<u8>>, Error> {
-        self.read_over(&self.http, name)
+        self.read_over(&self.http, name).inspect_err(pause_if_busy)
     }
 
     fn create_over(&self, http: &Http, name: &str, contents: &[u8]) -> Result<bool, Error> {
@@ -174,5 +183,15 @@ impl Store {
             self.keys.distrust();
         }
         Ok(Err(refusal))
+    }
+}
+
+fn is_busy(error: &Error) -> bool {
+    matches!(error.kind, Kind::Status(429 | 503))
+}
+
+fn pause_if_busy(error: &Error) {
+    if is_busy(error) {
+        std::thread::sleep(BUSY_PAUSE);
     }
 }

@@ -95,6 +95,31 @@ fn only_412_means_exists_and_only_no_such_key_means_absent_c380() {
 }
 
 #[test]
+fn a_write_that_a_busy_store_refuses_is_not_repeated_and_the_next_one_is_late_enough_c380() {
+    for status in [429, 503] {
+        let rig = Rig::new();
+        rig.fake.set_mode(Mode::LimitsWrites(status));
+        assert_eq!(rig.store.create("ticket", b"mine"), Ok(true));
+        assert_fails(rig.store.create("ticket", b"mine"), &format!("{status} SlowDown"), "try again");
+        assert_eq!(rig.store.create("ticket", b"mine"), Ok(false));
+        assert_eq!(rig.fake.requests(), 3);
+    }
+}
+
+#[test]
+fn a_store_that_limits_the_writes_of_each_name_passes_all_checks() {
+    for status in [429, 503] {
+        let rig = Rig::new();
+        rig.fake.set_mode(Mode::LimitsWrites(status));
+        assert_eq!(rig.store.probe("probe"), Ok(()));
+        assert_eq!(rig.store.overwrite("probe"), Ok(false));
+        assert_eq!(rig.store.race("race"), Ok(()));
+        rig.store.delete_races();
+        assert_eq!(Vec::from_iter(rig.fake.objects().into_keys()), ["a pair/probe"]);
+    }
+}
+
+#[test]
 fn a_store_that_hangs_or_is_down_fails_one_attempt() {
     let rig = Rig::new();
     rig.fake.set_mode(Mode::Hangs);
@@ -172,6 +197,7 @@ fn races_pass_on_two_connections_and_leave_nothing() {
     for round in 0..20 {
         assert_eq!(rig.store.race(&format!("race-{round}")), Ok(()));
     }
+    rig.store.delete_races();
     assert_eq!((rig.fake.objects().len(), rig.fake.connections()), (0, 2));
     rig.fake.set_mode(Mode::LacksList);
     assert_eq!(rig.store.race("race"), Ok(()));

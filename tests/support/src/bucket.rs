@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::io::{self, BufRead, BufReader, Write as _};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// How long a write in [`Mode::Careless`] waits for a second one, between its check and its effect.
 const CARELESS_GAP: Duration = Duration::from_millis(100);
@@ -51,6 +51,8 @@ pub enum Mode {
     /// Refuses a write without a checksum, as a bucket with object lock does.
     DemandsChecksums,
     RefusesChecksums,
+    /// Admits one write or deletion a second for each name, as Cloudflare R2 does, and answers others with this status.
+    LimitsWrites(u16),
     /// Answers with this status and error code. An empty code gives an empty body.
     Answers(u16, &'static str),
 }
@@ -70,6 +72,8 @@ struct State {
     version_id: Option<&'static str>,
     /// The name of each write that was stored.
     writes: Vec<String>,
+    /// When [`Mode::LimitsWrites`] has last admitted a request for each name.
+    admitted: BTreeMap<String, Instant>,
     requests: usize,
     connections: usize,
     /// The open connections, by their number.
@@ -227,6 +231,13 @@ impl Shared {
     fn answer(&self, request: &Request, mode: Mode) -> Reply {
         let path = decoded(&request.path);
         let (bucket, name) = path.trim_start_matches('/').split_once('/').unwrap_or_default();
+        if let (Mode::LimitsWrites(status), "PUT" | "DELETE") = (mode, request.method.as_str()) {
+            let mut state = self.state();
+            if state.admitted.get(name).is_some_and(|at| at.elapsed() < Duration::from_secs(1)) {
+                return error(status, "SlowDown", "Reduce your rate of requests for this object.");
+            }
+            state.admitted.insert(name.to_owned(), Instant::now());
+        }
         match (mode, request.method.as_str()) {
             (Mode::Answers(status, ""), _) => (status, Vec::new()),
             (Mode::Answers(status, code), _) => error(status, code, "The test wants this answer."),

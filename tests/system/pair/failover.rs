@@ -30,6 +30,20 @@ fn either_member_is_killed_stopped_or_hung_and_no_write_is_lost_c381() {
 
 #[test]
 #[ignore = "it waits for seconds: `.ci/release system` runs it"]
+fn a_store_that_allows_one_write_a_second_for_each_name_is_a_witness() {
+    let mut pair = Pair::without_witness("pair-limited-store", 2, &[]);
+    pair.store.set_mode(Mode::LimitsWrites(429));
+    pair = pair.with_witness();
+    let of_races = Vec::from_iter(pair.store.objects().into_keys().filter(|name| name.contains("-race-")));
+    assert!(of_races.is_empty(), "{of_races:?}");
+    let leader = pair.wait_for_leader();
+    pair.kill(leader);
+    pair.succeed("put alone 1");
+    assert_eq!(pair.tickets().len(), 1);
+}
+
+#[test]
+#[ignore = "it waits for seconds: `.ci/release system` runs it"]
 fn a_store_that_hangs_delays_no_write_no_start_and_no_stop() {
     let mut pair = Pair::start("pair-hung-store");
     pair.store.set_mode(Mode::Hangs);

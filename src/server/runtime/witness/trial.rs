@@ -114,13 +114,9 @@ fn run(threads: &WitnessThreads, witness: &Witness, voters: &[NodeId], races: u3
     if leave_object(&store, &own).is_err() {
         leave_object(&store, &own).map_err(text)?;
     }
-    for race in 1..=races {
-        store.race(&format!("{own}-race-{race}")).map_err(text)?;
-        let is_latest = threads.trials.update(witness, |trial| trial.races = race);
-        if !is_latest {
-            return Err("another `witness set` has begun".to_owned());
-        }
-    }
+    let result = run_races(threads, witness, &store, races);
+    store.delete_races();
+    result?;
     let deadline = Instant::now() + Duration::from_millis(WITNESS_MEETING_MS);
     for voter in voters {
         let is_there = await_object(&store, &object_of(witness, *voter), deadline).map_err(text)?;
@@ -129,6 +125,18 @@ fn run(threads: &WitnessThreads, witness: &Witness, voters: &[NodeId], races: u3
                 "the object of node {voter} is not there, so the endpoint leads the members to different stores. Name \
                  one store, which runs on neither member's machine"
             ));
+        }
+    }
+    Ok(())
+}
+
+fn run_races(threads: &WitnessThreads, witness: &Witness, store: &Store, races: u32) -> Result<(), String> {
+    let own = object_of(witness, threads.process.config.id);
+    for race in 1..=races {
+        store.race(&format!("{own}-race-{race}")).map_err(|error| error.to_string())?;
+        let is_latest = threads.trials.update(witness, |trial| trial.races = race);
+        if !is_latest {
+            return Err("another `witness set` has begun".to_owned());
         }
     }
     Ok(())
