@@ -89,6 +89,9 @@ pub const ADDRESS_CHECK_MS: u64 = 1_000;
 pub const OWN_LOOKUP_MS: u64 = 5_000;
 /// A peer connection is closed if the peer's kernel acknowledges nothing for this many milliseconds (`TCP_USER_TIMEOUT`).
 pub const PEER_SILENCE_MS: u64 = 5_000;
+/// The least time by which a retransmission to a peer comes later than the round trip, in microseconds. The kernel's
+/// default is 200 ms. A peer without this option delays its acknowledgements by 40 ms, which must not look like a loss.
+pub const PEER_RETRANSMISSION_US_MIN: i32 = 50_000;
 /// Idle time before a peer connection is probed, in seconds (`TCP_KEEPIDLE`). A connection between two followers is idle until the next
 /// election, and a firewall drops an idle connection after a few minutes, or after one minute if the firewall is strict.
 pub const PEER_KEEPALIVE_S: u64 = 15;

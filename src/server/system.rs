@@ -40,6 +40,31 @@ pub fn socket_memory(socket: BorrowedFd<'_>) -> io::Result<[usize; 2]> {
     Ok([number(libc::SK_MEMINFO_RMEM_ALLOC), output])
 }
 
+/// Linux has this socket option since 6.15.
+const TCP_RTO_MIN_US: libc::c_int = 45;
+
+/// Sets the minimum of a TCP socket's retransmission timeout.
+pub fn set_retransmission_timeout_min(socket: BorrowedFd<'_>, micros: libc::c_int) -> io::Result<()> {
+    let length = size_of_val(&micros) as libc::socklen_t;
+    let value = (&raw const micros).cast();
+    // SAFETY: the descriptor is open, and the kernel reads `length` bytes, which is the size of `micros`.
+    if unsafe { libc::setsockopt(socket.as_raw_fd(), libc::IPPROTO_TCP, TCP_RTO_MIN_US, value, length) } != 0 {
+        return Err(io::Error::last_os_error());
+    }
+    Ok(())
+}
+
+/// Returns that minimum in microseconds, or `None` if the kernel lacks the option.
+#[cfg(test)]
+pub fn retransmission_timeout_min(socket: BorrowedFd<'_>) -> Option<libc::c_int> {
+    let mut micros: libc::c_int = 0;
+    let mut length = size_of_val(&micros) as libc::socklen_t;
+    let value = (&raw mut micros).cast();
+    // SAFETY: the descriptor is open, and the kernel writes at most `length` bytes, which is the size of `micros`.
+    let result = unsafe { libc::getsockopt(socket.as_raw_fd(), libc::IPPROTO_TCP, TCP_RTO_MIN_US, value, &mut length) };
+    (result == 0).then_some(micros)
+}
+
 /// Returns the bytes that a TCP socket has accepted and has not begun to send (`SIOCOUTQNSD`).
 pub fn unsent_bytes(socket: BorrowedFd<'_>) -> io::Result<usize> {
     queued_bytes(socket, 0x894b)

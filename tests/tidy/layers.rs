@@ -29,7 +29,7 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
     ),
     ("src/engine/", &[&["limits", "unsupported"], &["audit", "replica"], &["node", "slow"], &["service"]]),
     ("src/datadir/", &[&["data_directory"], &["restore"], &["inspect", "layout"], &["recover"], &["enrol"]]),
-    ("src/server/", &[&["background", "limits", "supervisor"], &["logging"], &["net", "system"], &["runtime"]]),
+    ("src/server/", &[&["background", "limits", "supervisor"], &["logging"], &["system"], &["net"], &["runtime"]]),
 ];
 
 const REPLICA: &str = "src/engine/replica/";
