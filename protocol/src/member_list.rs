@@ -93,6 +93,12 @@ impl Hello {
         self.initial_members[..listed].iter().filter(|member| member.id != self.node)
     }
 
+    /// The node that a member has dialled. Another one may answer at that node's address.
+    pub fn dialled(&self) -> Option<NodeId> {
+        let first = self.others().next()?;
+        (self.cluster != ClusterId(0)).then_some(first.id)
+    }
+
     /// The leader that a dialling member knows.
     pub fn leader(&self) -> Option<NodeId> {
         let (last, earlier) = self.initial_members.split_last()?;

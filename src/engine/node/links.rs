@@ -4,7 +4,7 @@
 //! ```text
 //!  this node dials:   Connecting --TCP answers, HELLO--> Asked --HELLO_REPLY--> Up
 //!  a peer dials:      Accepted --HELLO, answered--> Up; before Up, Held while the peer's recorded address is probed,
-//!                                                       and Doubted if the peer has refused this node recently
+//!                                                       and Doubted if the peer may refuse this node
 //! ```
 //!
 //! When two nodes are not connected, the node with the higher id dials at once. The node with the lower id dials a second later, in case
@@ -317,6 +317,11 @@ impl<K: Copy + Ord> Links<K> {
             self.connections.remove(&key);
             return (Some(answer), LinkAction::Snapshot(hello.node));
         }
+        if self.is_for_other_node(&hello) {
+            // The reply shows the caller its mistake, and its refusal shows that to this node's operator.
+            self.postpone(key, Stage::Doubted, hello, now + Span::millis(limits::PEER_DOUBT_MS));
+            return (Some(answer), LinkAction::Wait);
+        }
         if let Some(why) = self.why_unproven(now, &hello, false, replica) {
             // The peer may be a copy. It gets one chance to wait for the probe, after which `greet` runs again.
             let has_waited = stage != Stage::Accepted;
@@ -334,6 +339,12 @@ impl<K: Copy + Ord> Links<K> {
             return (Some(answer), LinkAction::Wait);
         }
         (Some(answer), self.up(now, key, hello, replica))
+    }
+
+    /// Whether the caller expects another node here, as a new member does that still knows a removed founder.
+    /// It is going to refuse this node, so its call must neither replace a connection nor put off this node's own call.
+    fn is_for_other_node(&self, hello: &Hello) -> bool {
+        hello.dialled().is_some_and(|dialled| dialled != self.own)
     }
 
     /// Sends a refusal on a connection, and then closes it.
@@ -443,7 +454,11 @@ impl<K: Copy + Ord> Links<K> {
     /// Admits a connection in [`Stage::Doubted`]. Call this when the peer sends a frame other than a refusal, or sends nothing in time.
     pub fn trusted(&mut self, now: Time, key: K, replica: &mut Replica) -> LinkAction<K> {
         let hello = self.connections.get_mut(&key).and_then(|connection| connection.hello.take());
-        hello.map_or(LinkAction::Wait, |hello| self.up(now, key, hello, replica))
+        match hello {
+            Some(hello) if self.is_for_other_node(&hello) => LinkAction::Drop("it has dialled another node"),
+            Some(hello) => self.up(now, key, hello, replica),
+            None => LinkAction::Wait,
+        }
     }
 
     /// Handles the timeout of a connection that [`Links::late`] has returned.

@@ -195,6 +195,39 @@ fn a_caller_that_keeps_refusing_this_node_does_not_put_off_its_own_call_c32() {
     assert!(calls.contains(&Target::Node(NodeId(2))), "{calls:?}");
 }
 
+/// The HELLO with which node 2 dials node 0, whose former address node 1 has now.
+fn meant_for_node_0(rig: &Rig) -> Hello {
+    let mut hello = rig.hello(2, 1);
+    hello.list_members(&[member(0), member(2)], NodeId(0), None);
+    hello
+}
+
+#[test]
+fn a_call_that_is_meant_for_another_node_is_answered_but_replaces_no_connection() {
+    let mut rig = Rig::new();
+    let (own, _) = rig.dial(Target::Node(NodeId(2)), rig.hello(2, 1));
+    let (wrong, answer) = rig.call_in(meant_for_node_0(&rig));
+    assert_eq!(rig.links.of(NodeId(2)), Some(own));
+    assert!(matches!(answer, (Some(HelloReply::Accepted(_)), LinkAction::Wait)), "{answer:?}");
+    // The caller's refusal is lost.
+    assert!(matches!(rig.links.time_out(rig.now, wrong, &mut rig.replica), (None, LinkAction::Drop(_))));
+    assert_eq!(rig.links.of(NodeId(2)), Some(own));
+}
+
+#[test]
+fn calls_that_are_meant_for_another_node_do_not_put_off_the_own_call() {
+    let mut rig = Rig::new();
+    let mut calls = Vec::new();
+    for _ in 0..10 {
+        let (key, _) = rig.accept(meant_for_node_0(&rig));
+        // A caller that closes with unread input resets the connection, which discards its refusal.
+        rig.links.closed(rig.now, key, &mut rig.replica);
+        rig.now += Span::millis(crate::limits::PEER_YIELD_MS * 3 / 4);
+        calls.extend(rig.calls());
+    }
+    assert!(calls.contains(&Target::Node(NodeId(2))), "{calls:?}");
+}
+
 #[test]
 fn a_snapshot_is_also_fetched_at_the_address_that_was_dialled() {
     let mut rig = Rig::new();
