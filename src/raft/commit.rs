@@ -23,7 +23,7 @@ impl Raft {
         let own = self.log.durable();
         // A follower acknowledges only entries that it has synced, and has verified against this leader's log (C-11).
         let others = leader.voters().map(|peer| peer.matched);
-        let on_majority = quorum::committed_with(own, others);
+        let on_majority = quorum::reached_by_majority_with(own, others);
         if on_majority <= self.commit {
             return;
         }
@@ -34,6 +34,7 @@ impl Raft {
         }
         assert_eq!(self.log.term_at(on_majority), Some(self.term()), "after the term's start, entries are of the term");
         self.commit_up_to(on_majority);
+        // The rule ends here. Two extensions take such a commit as evidence that this log is no older copy.
         rollbacks::end_refusal(self);
         pair::note_own_commit(self);
     }
@@ -72,7 +73,7 @@ impl Raft {
     pub fn waits_for_followers(&self) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
         let last = self.log.last().index;
-        let on_majority = quorum::committed_with(last, leader.voters().map(|peer| peer.matched));
+        let on_majority = quorum::reached_by_majority_with(last, leader.voters().map(|peer| peer.matched));
         last > self.commit && on_majority <= self.commit && !rollbacks::withholds_entries(self)
     }
 }

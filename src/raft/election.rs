@@ -424,7 +424,7 @@ impl Raft {
 
     /// The quorum is lost a timeout after the last time by which a majority had been in contact.
     fn quorum_lost_at(&self, leader: &Leader) -> Time {
-        let contacted = quorum::committed_with(Time::NEVER, leader.voters().map(|peer| peer.contacted));
+        let contacted = quorum::reached_by_majority_with(Time::NEVER, leader.voters().map(|peer| peer.contacted));
         contacted + self.quorum_timeout()
     }
 

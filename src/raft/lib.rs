@@ -712,7 +712,8 @@ impl Raft {
         }
     }
 
-    /// The highest index that a leader has called committed, if this node lacks that entry. It outlasts the leader.
+    /// The highest index that a leader has called committed, if this node has not committed it yet. It outlasts the
+    /// leader.
     pub fn lacking_commit(&self) -> Option<Index> {
         if self.is_leader() || self.heard_commit <= self.commit {
             return None;
@@ -789,7 +790,7 @@ impl Raft {
             Message::PreVote { last } => return self.asked_for_pre_vote(now, from, term, last),
             Message::PreVoteReply { granted: true } => return self.pre_vote_answered(now, from, term, true),
             // A node with a healthy leader refuses the vote and keeps its term (T-29).
-            Message::RequestVote { transfer: false, .. } if term > own && self.has_leader(now) => {
+            Message::RequestVote { transfer: false, .. } if term > own && self.is_loyal(now) => {
                 return self.send(from, Message::RequestVoteReply { granted: false });
             }
             _ => {}

@@ -173,13 +173,16 @@ impl Progress {
         matches!(self.state, State::Replicate(_)) && self.sent_commit < commit
     }
 
-    /// Whether to send the commit index in a message of its own now. A new commit index is normally piggybacked on the
-    /// next entries, and is sent separately only if no entries are sent within `timeout`. Under load, piggybacking
-    /// halves the number of messages to a follower.
-    pub(super) fn commit_notice_due(&mut self, now: Time, commit: Index, timeout: Span) -> bool {
+    /// Starts the timer for a new commit index. That is normally piggybacked on the next entries, and is sent
+    /// separately only if none are sent within `timeout`. Under load, this halves the number of messages to a follower.
+    pub(super) fn start_commit_notice(&mut self, now: Time, commit: Index, timeout: Span) {
         if self.lacks_commit(commit) && self.commit_notice_at == Time::NEVER {
             self.commit_notice_at = now + timeout;
         }
+    }
+
+    /// Whether to send the commit index in a message of its own now.
+    pub(super) fn is_commit_notice_due(&self, now: Time, commit: Index) -> bool {
         self.lacks_commit(commit) && self.commit_notice_at <= now
     }
 

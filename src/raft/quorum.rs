@@ -7,30 +7,30 @@ pub fn majority(voters: usize) -> usize {
 }
 
 /// The highest value that a majority of voters has reached, given one value per voter (paper section 5.3: "a majority
-/// of matchIndex"). Sorts `marks` in place. Panics if `marks` is empty.
-pub fn committed<T: Copy + Ord>(marks: &mut [T]) -> T {
-    assert!(!marks.is_empty(), "a cluster has at least one voter");
+/// of matchIndex"). Sorts `values` in place. Panics if `values` is empty.
+pub fn reached_by_majority<T: Copy + Ord>(values: &mut [T]) -> T {
+    assert!(!values.is_empty(), "a cluster has at least one voter");
     // An insertion sort. The standard one does the same for so few values, but brings 10 kB of code for each `T`.
-    for next in 1..marks.len() {
+    for next in 1..values.len() {
         let mut position = next;
-        while position > 0 && marks[position] < marks[position - 1] {
-            marks.swap(position, position - 1);
+        while position > 0 && values[position] < values[position - 1] {
+            values.swap(position, position - 1);
             position -= 1;
         }
     }
-    marks[marks.len() - majority(marks.len())]
+    values[values.len() - majority(values.len())]
 }
 
-/// Like [`committed`], for the leader's own value and those of the other voters. There must be at most [`MEMBERS_MAX`]
+/// Like [`reached_by_majority`], for the leader's own value and those of the other voters. There must be at most [`MEMBERS_MAX`]
 /// values in total.
-pub fn committed_with<T: Copy + Ord>(own: T, others: impl Iterator<Item = T>) -> T {
-    let mut marks = [own; MEMBERS_MAX];
+pub fn reached_by_majority_with<T: Copy + Ord>(own: T, others: impl Iterator<Item = T>) -> T {
+    let mut values = [own; MEMBERS_MAX];
     let mut voters = 1;
-    for mark in others {
-        marks[voters] = mark;
+    for value in others {
+        values[voters] = value;
         voters += 1;
     }
-    committed(&mut marks[..voters])
+    reached_by_majority(&mut values[..voters])
 }
 
 #[cfg(test)]
@@ -38,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_mark_is_committed_when_a_majority_reached_it() {
+    fn a_value_counts_once_a_majority_has_reached_it() {
         let table: [(&[u64], u64); 9] = [
             (&[7], 7),
             (&[1, 9], 1),
@@ -50,18 +50,19 @@ mod tests {
             (&[0, 0, 0, 9, 9], 0),
             (&[9, 0, 9, 0, 9, 0, 9], 9),
         ];
-        for (marks, expected) in table {
-            assert_eq!(committed(&mut marks.to_vec()), expected, "{marks:?}");
+        for (values, expected) in table {
+            assert_eq!(reached_by_majority(&mut values.to_vec()), expected, "{values:?}");
         }
     }
 
     #[test]
-    fn committed_is_the_highest_mark_with_a_majority_at_or_above_it() {
+    fn the_result_is_the_highest_value_with_a_majority_at_or_above_it() {
         for code in 0..4_u64.pow(5) {
-            let marks: Vec<u64> = (0..5).map(|digit| code / 4_u64.pow(digit) % 4).collect();
-            let by_definition = (0..4).rev().find(|mark| marks.iter().filter(|m| *m >= mark).count() >= 3).expect("0");
-            assert_eq!(committed(&mut marks.clone()), by_definition, "{marks:?}");
-            assert_eq!(committed_with(marks[0], marks[1..].iter().copied()), by_definition, "{marks:?}");
+            let values: Vec<u64> = (0..5).map(|digit| code / 4_u64.pow(digit) % 4).collect();
+            let by_definition =
+                (0..4).rev().find(|value| values.iter().filter(|m| *m >= value).count() >= 3).expect("0");
+            assert_eq!(reached_by_majority(&mut values.clone()), by_definition, "{values:?}");
+            assert_eq!(reached_by_majority_with(values[0], values[1..].iter().copied()), by_definition, "{values:?}");
         }
     }
 }

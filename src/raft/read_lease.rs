@@ -96,7 +96,7 @@ impl Raft {
         // Recomputed on every call: after a membership change, the nodes that promised may no longer be a majority
         // (C-28).
         let voters = leader.peers.iter().filter(|peer| peer.votes);
-        quorum::committed_with(Some(Time::NEVER), voters.map(|peer| peer.promised_until))
+        quorum::reached_by_majority_with(Some(Time::NEVER), voters.map(|peer| peer.promised_until))
     }
 
     /// Stores the read lease's duration in the hard state. A follower takes part in read leases only once that value is

@@ -104,7 +104,8 @@ impl Raft {
         let round_due = progress.sent_round < round_to_send;
         let is_heartbeat_due = progress.sent_round < heartbeat_round;
         let is_paused = self.is_paused(progress) || rollbacks::withholds_entries(self);
-        let notice_due = progress.commit_notice_due(now, self.commit, self.settings.tuning.commit_notice);
+        progress.start_commit_notice(now, self.commit, self.settings.tuning.commit_notice);
+        let notice_due = progress.is_commit_notice_due(now, self.commit);
         let append = match &progress.state {
             // The logs may differ before `next`, and a stream of entries would then be rejected whole. One probe at a
             // time finds the last common entry (paper section 5.3). A repeated probe has no entries, because the first

@@ -229,7 +229,7 @@ impl Raft {
         }
         if heartbeat_due {
             // Any newly confirmed round counts, because a round trip may take longer than the heartbeat interval.
-            let confirmed = quorum::committed_with(leader.round, leader.voters().map(|peer| peer.echoed));
+            let confirmed = quorum::reached_by_majority_with(leader.round, leader.voters().map(|peer| peer.echoed));
             if confirmed > leader.confirmed_round {
                 leader.confirmed_round = confirmed;
                 let waits_at = if leader.uncommitted.is_empty() { None } else { Some(commit) };
@@ -256,7 +256,7 @@ impl Raft {
     pub(super) fn confirm_reads(&mut self, now: Time) {
         let Role::Leader(leader) = &mut self.role else { return };
         let Some(oldest) = leader.reads.waiting.front() else { return };
-        let confirmed = quorum::committed_with(leader.round, leader.voters().map(|peer| peer.echoed));
+        let confirmed = quorum::reached_by_majority_with(leader.round, leader.voters().map(|peer| peer.echoed));
         if oldest.round > confirmed {
             return;
         }

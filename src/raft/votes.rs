@@ -48,12 +48,15 @@ impl Raft {
         if !is_up_to_date {
             return false;
         }
-        // That is the paper's whole rule. The extensions only refuse more votes, where this node knows of entries that
-        // its own log lacks: it has lost them as a copy (C-280), or its partner has committed them alone (C-389).
-        let reaches_mark = short_copy::accepts(self, last);
-        let has_time_alone = Some(last) >= pair::missed_time_alone(self);
-        let may_learn_of_more = pair::awaits_inspection(self) && !is_transfer;
-        reaches_mark && has_time_alone && !may_learn_of_more
+        // That is the paper's whole rule. The extensions only refuse more votes, where this node knows of committed
+        // entries that its own log lacks. A copy of a data directory can know where the original's log ended (C-280).
+        let reaches_original = short_copy::accepts(self, last);
+        // The witness of a pair can show an entry that one member has committed alone (C-389).
+        let reaches_time_alone = pair::missed_time_alone(self).is_none_or(|missed| last >= missed);
+        // After a start, this node has yet to ask the witness. A transfer need not wait for that, because its leader
+        // has been elected already.
+        let must_ask_witness = pair::awaits_inspection(self) && !is_transfer;
+        reaches_original && reaches_time_alone && !must_ask_witness
     }
 
     /// Whether this node may vote for itself. The paper's rule always allows that, so only the extensions can object.
@@ -64,7 +67,7 @@ impl Raft {
     /// Says whether this node would vote for `from` in `term` (thesis 9.6). The answer promises nothing, so it changes
     /// neither the term nor the vote, and needs no sync.
     pub(crate) fn asked_for_pre_vote(&mut self, now: Time, from: NodeId, term: Term, last: EntryId) {
-        let granted = !self.has_leader(now) && term > self.hard_state.term && self.may_vote_for(last, false);
+        let granted = !self.is_loyal(now) && term > self.hard_state.term && self.may_vote_for(last, false);
         if !granted {
             // The reply has this node's term, so that a node with an older term learns it (T-19).
             self.send(from, Message::PreVoteReply { granted });
@@ -80,9 +83,9 @@ impl Raft {
         self.timers.postpone_campaign(now);
     }
 
-    /// Whether this node must refuse votes. A node refuses if it is the leader, if a leader contacted it within the
-    /// minimum election timeout (stickiness, T-29), or if it has promised not to vote during the leader's read lease.
-    pub(crate) fn has_leader(&self, now: Time) -> bool {
+    /// Whether this node refuses votes, except in a transfer. It does so if it is the leader, if a leader contacted it
+    /// within the minimum election timeout (T-29), or if it has promised that for the leader's read lease.
+    pub(crate) fn is_loyal(&self, now: Time) -> bool {
         match &self.role {
             _ if self.has_promised(now) => true,
             Role::Leader(_) => true,

@@ -139,17 +139,17 @@ pub fn is_refusing(raft: &Raft) -> bool {
 /// term, that it lacks settled entries, or it offers a snapshot that may lack them.
 pub fn refutes(raft: &Raft, Envelope { from, term, message, .. }: &Envelope) -> bool {
     // A deposed leader may have entries that were replaced, but it cannot have committed them.
-    let is_current = *term >= raft.term();
+    let is_deposed = *term < raft.term();
     let contradicts = match message {
         Message::AppendEntries(append) if append.heartbeat => excludes(raft, append.previous, None),
         Message::AppendEntries(append) => {
             let headers = append.entries.iter().map(|entry| (entry.header.id, entry.header.chain));
             let overlap = headers.take_while(|(id, _)| id.index <= raft.log.last().index);
             let mut named = std::iter::once((append.previous, append.previous_chain)).chain(overlap);
-            named.any(|(id, chain)| (is_current || id.index <= append.commit) && excludes(raft, id, Some(chain)))
+            named.any(|(id, chain)| (!is_deposed || id.index <= append.commit) && excludes(raft, id, Some(chain)))
         }
         Message::InstallSnapshot(offer) => {
-            let is_barred = is_refusing(raft) && is_current;
+            let is_barred = is_refusing(raft) && !is_deposed;
             is_barred || excludes(raft, offer.last, Some(offer.chain))
         }
         _ => return false,
@@ -157,15 +157,15 @@ pub fn refutes(raft: &Raft, Envelope { from, term, message, .. }: &Envelope) -> 
     contradicts || raft.refusal.refuted == Some(Reign { leader: *from, term: *term })
 }
 
-/// Whether the message must be ignored, because its leader knows of less than its own term had committed before
-/// their connection began. The term may have had two leaders, whose entries have the same ids, and differ only in
-/// chains that are not in memory. The message may also be late, so the leader is refuted only if that lasts.
-pub fn doubts(raft: &mut Raft, now: Time, Envelope { from, term, message, .. }: &Envelope) -> bool {
+/// Notes whether the message's leader knows of less than its own term had committed before their connection began. The
+/// term may then have had two leaders, whose entries have the same ids, and differ only in chains that are not in
+/// memory. The message may also be late, so the leader is only *doubted*, and is refuted if that lasts.
+pub fn update_doubt(raft: &mut Raft, now: Time, Envelope { from, term, message, .. }: &Envelope) {
     let reign = Reign { leader: *from, term: *term };
     let doubt = raft.refusal.doubt.filter(|doubt| doubt.reign == reign);
     let has_forgotten = match message {
         // A heartbeat may carry a lower commit index anyway (C-12), so it changes nothing.
-        Message::AppendEntries(append) if append.heartbeat => return doubt.is_some(),
+        Message::AppendEntries(append) if append.heartbeat => return,
         Message::AppendEntries(append) if *term == raft.term() => {
             let before = raft.refusal.committed_before.get(from);
             before.is_some_and(|before| before.term == *term && before.index > append.commit)
@@ -174,14 +174,18 @@ pub fn doubts(raft: &mut Raft, now: Time, Envelope { from, term, message, .. }: 
     };
     if !has_forgotten {
         raft.refusal.doubt = None;
-        return false;
+        return;
     }
     let doubt = doubt.unwrap_or(Doubt { reign, since: now });
     raft.refusal.doubt = Some(doubt);
     if now.since(doubt.since) >= Span::millis(limits::DOUBT_MS) {
         raft.refusal.refuted = Some(reign);
     }
-    true
+}
+
+/// Whether the message must be ignored, because its leader is doubted.
+pub fn is_doubted(raft: &Raft, envelope: &Envelope) -> bool {
+    raft.refusal.doubt.is_some_and(|doubt| doubt.reign == Reign { leader: envelope.from, term: envelope.term })
 }
 
 /// Notes what is committed when a connection begins.

@@ -117,16 +117,19 @@ pub fn intercept_other_history(
     let stop = |proof: String| Some(stop_as_rolled_back(&proof));
     // A sole voter votes for nobody else, so no other node can lead.
     let rivals_sole_voter = leads && is_alone(raft.configuration()) && term >= raft.term();
+    // If this node has been in a pair, the rival may be the copy. The refutations then compare the epochs (C-387).
+    if rivals_sole_voter && raft.configuration().pairing.epoch == 0 {
+        return stop(format!("node {from} leads this cluster"));
+    }
+    if rivals_sole_voter || (leads && rollbacks::refutes(raft, envelope)) {
+        rollbacks::refute(raft, now, from, term);
+        return Some(Intercepted::Fork { holder: formation.id() });
+    }
+    if leads {
+        rollbacks::update_doubt(raft, now, envelope);
+    }
     match &envelope.message {
-        // If this node has been in a pair, the rival may be the copy. The refutations then compare the epochs (C-387).
-        _ if rivals_sole_voter && raft.configuration().pairing.epoch == 0 => {
-            return stop(format!("node {from} leads this cluster"));
-        }
-        _ if rivals_sole_voter || leads && rollbacks::refutes(raft, envelope) => {
-            rollbacks::refute(raft, now, from, term);
-            return Some(Intercepted::Fork { holder: formation.id() });
-        }
-        _ if leads && rollbacks::doubts(raft, now, envelope) => {}
+        _ if leads && rollbacks::is_doubted(raft, envelope) => {}
         // Either of the two may be the rightful leader. The other one is refuted once it sends entries.
         _ if leads && term == raft.term() && raft.leader().is_some_and(|leader| leader != from) => {}
         // A leader of several voters trusts their majority more than one follower. The configuration in force

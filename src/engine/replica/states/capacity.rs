@@ -105,7 +105,7 @@ impl MemberStates {
         };
         // A quorum finds the greatest value that a majority has reached, and the greatest `Capacity` allows the least.
         let of_majority = |own: Capacity| {
-            quorum::committed_with(Reverse(own), voting_peers(raft).map(|peer| Reverse(capacity_of(peer)))).0
+            quorum::reached_by_majority_with(Reverse(own), voting_peers(raft).map(|peer| Reverse(capacity_of(peer)))).0
         };
         let with_own = of_majority(own);
         let has_more = |peer: &&Progress| peer.capacity.is_some() && capacity_of(peer).exceeds(own_unshared);
@@ -130,7 +130,7 @@ impl MemberStates {
         for (size, voter) in sizes.iter_mut().zip(voters) {
             *size = self.report_of(voter.id).map(|report| report.snapshot_max_now.unwrap_or(u64::MAX));
         }
-        quorum::committed(&mut sizes[..voters.len()]).filter(|bytes| *bytes != u64::MAX)
+        quorum::reached_by_majority(&mut sizes[..voters.len()]).filter(|bytes| *bytes != u64::MAX)
     }
 
     /// The longest large command that the volumes of this node and of the connected members can take (C-262). Beside a

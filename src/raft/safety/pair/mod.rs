@@ -20,7 +20,9 @@
 //! The members never hold usable tickets of different epochs. An epoch begins either at a sole voter, while the other
 //! member cannot claim, or after both have stored the end of the previous one.
 //!
-//! This file has the claim, in the order in which it happens. Further rules stand beside it:
+//! This file follows a claim in order: who may claim, and what the winner does. Between the two, the replica wins the
+//! ticket by creating an object in a bucket, which only one member can do (`replica/witness/claim.rs`, C-380). Further
+//! rules stand beside this one:
 //!
 //! | module | rule |
 //! |---|---|
@@ -84,13 +86,15 @@ impl PairState {
 
 /// The ticket that this node may claim now. The replica claims it once the other member seems to have failed (C-380).
 pub fn claimable_ticket(raft: &Raft) -> Option<Ticket> {
+    // Only an armed epoch has a ticket.
     let ticket = raft.configuration().pairing.ticket()?;
     // An older copy of the data directory would lead without committed entries (C-383).
     if !raft.pair.is_current {
         return None;
     }
     // An epoch has only one ticket, so a winner that cannot use it would block both members. It must therefore be
-    // able to lead, and must still be in this epoch after a crash.
+    // able to lead, which a node is not if it knows of committed entries that its log lacks. It must also still be in
+    // this epoch after a crash.
     let could_lead = raft.is_voter() && !raft.timers.is_withdrawn && raft.is_electable();
     let is_epoch_durable = raft.membership.index() <= raft.log.durable();
     if !could_lead || !is_epoch_durable {
@@ -124,6 +128,7 @@ pub(crate) fn use_ticket(raft: &mut Raft, now: Time) {
         raft.pair.acts_at = raft.timers.promised_until;
         return;
     }
+    // The holder waits, as any candidate would, while its disk hangs or it knows of entries that its log lacks.
     if !raft.may_campaign(now) || !raft.is_electable() {
         return;
     }

@@ -33,7 +33,7 @@ pub fn time_alone_to_announce(raft: &Raft) -> Option<(Ticket, EntryId)> {
     Some((ticket, raft.log.id_at(raft.commit)?))
 }
 
-/// Whether this node neither campaigns nor votes, because the witness may show a time alone.
+/// Whether this node neither campaigns nor votes, except in a transfer, because the witness may show a time alone.
 pub fn awaits_inspection(raft: &Raft) -> bool {
     raft.pair.awaits_inspection && raft.configuration().pairing.is_armed
 }

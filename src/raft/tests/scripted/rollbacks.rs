@@ -139,7 +139,8 @@ fn a_leader_that_keeps_knowing_of_less_than_its_term_had_committed_is_a_second_o
     let [low, fresh] = [3, 4].map(|commit| own.append(4, 3, 1, commit));
     let doubts = |net: &mut Net, after_ms, message: &Message| {
         let Input::Message(envelope) = message_input(2, 0, 3, message.clone()) else { unreachable!("it is a message") };
-        net.call(0, |raft, now| rollbacks::doubts(raft, now + Span::millis(after_ms), &envelope))
+        net.call(0, |raft, now| rollbacks::update_doubt(raft, now + Span::millis(after_ms), &envelope));
+        rollbacks::is_doubted(net.raft(0), &envelope)
     };
     assert!(!doubts(&mut net, 0, &low), "the commit is from this connection");
     net.input(0, Input::Connected(NodeId(2)));
