@@ -1,7 +1,7 @@
 //! Recognises the facts that version 0.9.0 sends only as text. No other code reads a node's sentences.
 //!
 //! - The status of 0.9.0 has no [causes](crate::cause), so [`causes_of_finding`] derives them. A later node sends its
-//!   causes, and its texts are not read.
+//!   causes, and its texts are read only if a node of 0.9.0 has passed them on without those.
 //! - A REFUSAL has the same fields in every version, so the phrases that [`RefusalFacts`] and [`take_cluster`] look for
 //!   are part of the peer protocol. A sender writes them with the constants and functions of this module.
 

@@ -66,7 +66,7 @@ fn follows_from(finding: &Finding, refusals: &[Refusal<'_>]) -> bool {
     let refuses = |one, other| refusals.iter().any(|it| it.by.contains(&one) && it.refused.contains(&other));
     let is_refused = |other: u32| finding.nodes.iter().all(|&node| refuses(node, other) || refuses(other, node));
     finding.causes.iter().any(|cause| match cause {
-        FindingCause::NotConnected(missing) => missing.iter().all(|other| is_refused(other.0)),
+        FindingCause::NotConnected(missing) => !missing.is_empty() && missing.iter().all(|other| is_refused(other.0)),
         _ => false,
     })
 }
@@ -175,6 +175,12 @@ mod tests {
             said,
             ["nodes 0, 2: refused node 1: its disk is new", "node 0: refused the node at a:1: it has no data"]
         );
+    }
+
+    #[test]
+    fn missing_connections_without_any_ids_are_still_shown() {
+        let said = summary(&[(Kind::NotConnected, &[0], "not connected: everyone")]);
+        assert!(said.iter().any(|paragraph| paragraph.contains("not connected: everyone")), "{said:?}");
     }
 
     #[test]

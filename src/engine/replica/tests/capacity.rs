@@ -87,5 +87,7 @@ fn a_paused_follower_gets_entries_once_a_majority_needs_it_unless_it_has_a_backl
         );
         assert_eq!(rig.raft_of(2).last() < rig.raft_of(0).last(), has_backlog);
         assert_eq!(rig.cannot_commit(), has_backlog, "not even a removal can be committed then");
+        rig.set_capacity(&[2], Capacity::Enough);
+        assert!(rig.raft_of(2).last() == rig.raft_of(0).last() && !rig.cannot_commit());
     }
 }

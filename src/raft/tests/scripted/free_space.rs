@@ -85,9 +85,11 @@ fn a_follower_that_is_needed_gets_a_snapshot_instead_of_a_backlog_without_space_
     net.crash(1);
     net.raft_mut(0).set_capacity(Capacity::Enough, Capacity::Removals);
     net.run(ET.times(4));
-    assert_eq!(net.last_index(2), before);
+    let is_paused = |net: &Net| net.raft(0).is_paused(net.raft(0).peer(NodeId(2)).expect("it leads"));
+    assert!(net.last_index(2) == before && is_paused(&net));
     net.snapshot(0);
     net.propose(0, "a removal").expect("it leads");
     net.run(HB.times(4));
     assert_eq!((net.node(2).fetches.len(), net.last_index(2)), (1, net.last_index(0)));
+    assert!(!is_paused(&net));
 }
