@@ -72,6 +72,9 @@ troubles! {
     CutLinksAndFullDisk,
     /// The leader of the moment has a slow disk, and its link with the subject is cut. No node is preferred.
     CutAndSlowDiskFollowLeader,
+    /// Of three nodes, the first leader and the subject are cut off from each other. The third has a slow disk for
+    /// three election timeouts in eight, and each such sync takes longer than one. The first leader is preferred.
+    CutLinkAndSlowThird,
 }
 
 /// The state of a trouble that has begun.
@@ -107,7 +110,7 @@ impl Trouble {
         match self {
             _ if self.follows_the_role() => 3 * (HAND_OVERS_MAX + 1),
             _ if self.holds_up_writes() => 1,
-            Trouble::Nothing | Trouble::CutLink | Trouble::LeftFrozen => 1,
+            Trouble::Nothing | Trouble::CutLink | Trouble::CutLinkAndSlowThird | Trouble::LeftFrozen => 1,
             _ => 0,
         }
     }
@@ -115,7 +118,7 @@ impl Trouble {
     fn preferred(self, troubled: &Troubled) -> Option<u32> {
         match self {
             _ if self.holds_up_writes() => Some(troubled.first_leader),
-            Trouble::CutLink | Trouble::LeftFrozen => Some(troubled.first_leader),
+            Trouble::CutLink | Trouble::CutLinkAndSlowThird | Trouble::LeftFrozen => Some(troubled.first_leader),
             Trouble::CutFollowsLeader | Trouble::CutAndSlowDiskFollowLeader => None,
             _ => Some(troubled.subject),
         }
@@ -126,7 +129,9 @@ impl Trouble {
         match self {
             _ if self.holds_up_writes() => leader != troubled.first_leader,
             Trouble::Nothing => leader == troubled.subject,
-            Trouble::CutLink => leader != troubled.subject && leader != troubled.first_leader,
+            Trouble::CutLink | Trouble::CutLinkAndSlowThird => {
+                leader != troubled.subject && leader != troubled.first_leader
+            }
             Trouble::LeftFrozen => leader != troubled.first_leader,
             _ => true,
         }
@@ -140,7 +145,8 @@ impl Profile {
     }
 
     pub fn with_trouble(seed: u64, trouble: Trouble) -> Self {
-        let nodes = Random::of(seed, "priorities").pick(&[3, 3, 5]);
+        let sizes: &[u32] = if trouble == Trouble::CutLinkAndSlowThird { &[3] } else { &[3, 3, 5] };
+        let nodes = Random::of(seed, "priorities").pick(sizes);
         let base =
             Self { preferred: trouble as u32, slow_nodes: 0, value_bytes: 10, ..Self::before_slowness(seed, nodes) };
         Self { turmoil: BEGINS + base.election_timeout().times(trouble.lasts_timeouts() + 20), ..base }
@@ -225,13 +231,16 @@ impl World {
             }
         }
 
+        let is_slow_spell = now.since(since).0 % timeout.times(8).0 < timeout.times(3).0;
         for id in 0..self.profile.nodes {
             let node = &mut self.nodes[id as usize];
+            let is_third = id != first_leader && id != subject;
             node.slow_disk = match trouble {
                 Trouble::SlowDisk if id == subject => SLOW_SYNC,
                 Trouble::SlowWhileLeading if id == subject && leads_since.is_some() => timeout.times(40),
                 Trouble::CutLinksAndSlowDisk if id == first_leader => SLOW_SYNC,
                 Trouble::CutAndSlowDiskFollowLeader if Some(id) == leader => SLOW_SYNC,
+                Trouble::CutLinkAndSlowThird if is_third && is_slow_spell => timeout.times(3).half(),
                 _ => Span::ZERO,
             };
             let is_full = trouble == Trouble::CutLinksAndFullDisk && id == first_leader;
@@ -260,7 +269,7 @@ impl World {
         let is_in_minority = |node: u32| (node + nodes - subject) % nodes < nodes / 2;
         let is_cut = |(one, other): &(u32, u32)| match trouble {
             Trouble::ReachesOnlyLeader => *one == subject && *other != first_leader,
-            Trouble::CutLink => *one == subject && *other == first_leader,
+            Trouble::CutLink | Trouble::CutLinkAndSlowThird => *one == subject && *other == first_leader,
             Trouble::CutFollowsLeader | Trouble::CutAndSlowDiskFollowLeader => {
                 *one == subject && Some(*other) == leader
             }

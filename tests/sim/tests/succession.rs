@@ -32,10 +32,12 @@ fn sabotage_without_its_guards_the_leadership_moves_too_often() {
         (Bug::YieldWaitStays, Trouble::CutAndSlowDiskFollowLeader),
         (Bug::PriorityIgnoresReach, Trouble::ReachesOnlyLeader),
         (Bug::SlownessIgnored, Trouble::SlowDisk),
+        (Bug::NeededVoterBarred, Trouble::CutLinkAndSlowThird),
+        (Bug::SlowLeaderIgnoresLinks, Trouble::CutLinkAndSlowThird),
         (Bug::SilenceIsCutLink, Trouble::Hung),
         (Bug::ThawedMinorityLeads, Trouble::ThawedCopy),
     ] {
-        let profiles = (0..5).map(|seed| Profile::with_trouble(seed, trouble));
+        let profiles = (0..20).map(|seed| Profile::with_trouble(seed, trouble));
         raftkv_sim::hunt::find(bug, "succession", profiles).unwrap_or_else(|line| panic!("{trouble:?}: {line}"));
     }
 }

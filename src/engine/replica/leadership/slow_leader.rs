@@ -1,5 +1,6 @@
 //! A leader gives up its role because of its disk only if that helps (C-13): if a majority of the other voters could
-//! make the progress that it cannot make. A sole member, and a leader whose peers are as slow, therefore lead on.
+//! make the progress that it cannot make. A sole member therefore leads on, and so does a leader whose peers are as
+//! slow, or are cut off from each other.
 
 use base::time::{Span, Time};
 use protocol::Term;
@@ -130,5 +131,11 @@ fn is_outpaced(now: Time, wait: Span, Appender { raft, states, .. }: &Appender<'
         let has_faster_syncs = peer.sync_time.times(FASTER_BY) <= wait;
         has_faster_syncs && (is_ahead || waits_for_leader)
     };
-    voting_peers(raft).filter(may_be_faster).count() >= majority(raft)
+    let faster = || voting_peers(raft).filter(may_be_faster);
+    // A successor that needs this node for each commit would wait for the same disk, and would soon yield to it again.
+    let could_lead = |successor: &Progress| {
+        let reached = faster().filter(|peer| !states.is_link_cut(raft, successor.id, peer.id));
+        reached.count() >= majority(raft)
+    };
+    faster().any(could_lead)
 }

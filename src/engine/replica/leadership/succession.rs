@@ -15,7 +15,8 @@
 //! lasted. The leader's own rank leaves out point 3, because slowness often follows the load, and so the role. A node
 //! that is slow only as a leader would otherwise get the role back every ten seconds. Slowness therefore bars a
 //! contender, but never makes one: only `slow_leader` unseats a leader for that. It can make a hand-over urgent,
-//! though, because a cut link may leave the leader no majority that avoids a slow or full disk.
+//! though, because a cut link may leave the leader no majority that avoids a slow or full disk. If such a link makes
+//! each commit wait for a voter anyway, that voter's slowness does not bar it from relieving the leader.
 //!
 //! For example, node 0 leads, and its link with node 1 is cut. Node 1 keeps asking node 2 for a PreVote, and node 2
 //! reports that. The leader now knows of a running voter that it cuts off and node 2 would not, so node 2 is a
@@ -112,6 +113,7 @@ impl<'a> Succession<'a> {
         }
         let own = self.own_rank();
         let contender = |(rank, peer): (Rank, &Progress)| {
+            let rank = self.beside_leader(own, rank, peer);
             let relieves = fault_beside(own.fitness, rank.fitness);
             let is_urgent = relieves == Some(LeaderFault::CutLink) && self.is_cut_proven() && !self.has_fast_majority();
             Contender { node: peer.id, relieves, is_urgent, has_higher_priority: rank.priority < own.priority }
@@ -133,8 +135,10 @@ impl<'a> Succession<'a> {
         if self.report_of(peer.id).is_frozen {
             return Some(Obstacle::ReadOnly);
         }
-        let Some(Rank { fitness, .. }) = self.rank(peer) else { return Some(Obstacle::Impaired) };
-        let own = self.own_rank().fitness;
+        let Some(rank) = self.rank(peer) else { return Some(Obstacle::Impaired) };
+        let own_rank = self.own_rank();
+        let fitness = self.beside_leader(own_rank, rank, peer).fitness;
+        let own = own_rank.fitness;
         if fitness <= own {
             None
         } else if fitness.is_unreachable && !own.is_unreachable {
@@ -148,12 +152,12 @@ impl<'a> Succession<'a> {
         }
     }
 
-    /// The successors, best first. With `to_beat`, only those that have a better rank than that.
+    /// The successors, best first. With `to_beat`, which is the leader's rank, only those that have a better one.
     fn ranked(&self, to_beat: Option<Rank>) -> Vec<(Rank, &Progress)> {
         let mut ranked = Vec::new();
         for peer in voting_peers(self.raft) {
             let Some(rank) = self.rank(peer) else { continue };
-            if to_beat.is_none_or(|to_beat| rank < to_beat) {
+            if to_beat.is_none_or(|own| self.beside_leader(own, rank, peer) < own) {
                 ranked.push((rank, peer));
             }
         }
@@ -179,6 +183,24 @@ impl<'a> Succession<'a> {
             Fitness { may_have_wrong_mode: self.is_read_only, disk, slowness, ..self.own_rank().fitness }
         };
         Some(Rank { fitness, priority: Reverse(report.priority) })
+    }
+
+    /// A voter's rank as it is compared with the leader's `own`. Among the voters, its slowness still counts.
+    fn beside_leader(&self, own: Rank, mut rank: Rank, peer: &Progress) -> Rank {
+        let reaches_more = rank.fitness.cut_off < own.fitness.cut_off;
+        if reaches_more && self.is_in_every_quorum(peer) {
+            rank.fitness.slowness = None;
+            if rank.fitness.disk == DiskState::Stalled {
+                rank.fitness.disk = DiskState::Normal;
+            }
+        }
+        rank
+    }
+
+    /// Whether the leader and the other voters that are in contact are no majority without this one.
+    fn is_in_every_quorum(&self, peer: &Progress) -> bool {
+        let others = voting_peers(self.raft).filter(|other| other.id != peer.id && self.is_in_contact(other));
+        1 + others.count() < majority(self.raft)
     }
 
     fn own_rank(&self) -> Rank {

@@ -39,6 +39,19 @@ impl MemberStates {
         self.calls.iter().any(|call| call.from == voter && now.since(call.at) < window)
     }
 
+    /// Whether either of two voters reports that it is not connected to the other.
+    pub fn is_link_cut(&self, raft: &Raft, one: NodeId, other: NodeId) -> bool {
+        // The reports name voters by their positions, so none counts during a change of the members.
+        if !raft.is_configuration_committed() {
+            return false;
+        }
+        let misses = |reporter, missed| {
+            let position = raft.configuration().voters.iter().position(|voter| voter.id == missed);
+            position.is_some_and(|position| self.fitness_report_of(reporter).reach.unconnected.contains(position))
+        };
+        misses(one, other) || misses(other, one)
+    }
+
     /// This node's links, for its report. Raft's own would not do: they lack a peer that has connected before the
     /// cluster formed until it sends something, which one follower never does to another.
     pub fn links(&self, now: Time, raft: &Raft, is_connected: impl Fn(&Member) -> bool) -> Reach {

@@ -127,6 +127,21 @@ fn a_hung_leader_steps_down_if_a_voter_that_it_cannot_hear_could_complete_a_majo
     assert!(rig.ms_until(5_000, |rig| rig.raft_of(2).commit_index() > waiting).is_some(), "a commit without node 0");
 }
 
+/// Counterexample: the successor needs the same disk for each commit, cuts off the other follower, and yields again.
+#[test]
+fn a_slow_leader_keeps_its_role_while_its_followers_are_cut_off_from_each_other_c13() {
+    let mut rig = Rig::led_slowly(3);
+    rig.disconnect([1, 2]);
+    rig.disk_held.insert(0);
+    rig.append_entry(0);
+    assert_eq!(rig.ms_until(10_000, |rig| !rig.leads(0)), None);
+    assert_eq!(rig.raft_of(0).commit_index(), rig.raft_of(0).last().index);
+
+    rig.cut_links.clear();
+    rig.connect(1, 2).expect("both are members");
+    assert!(rig.ms_until(1_000, |rig| !rig.leads(0)).is_some());
+}
+
 /// Counterexample: the leader waits for a transfer that needs its disk, which delays the election by that timeout.
 #[test]
 fn a_hung_leader_waits_for_no_transfer_once_the_followers_have_ceased_to_commit_c13() {

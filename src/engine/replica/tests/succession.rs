@@ -198,6 +198,31 @@ fn a_cut_link_moves_the_role_at_once_only_if_it_holds_up_all_writes() {
 }
 
 #[test]
+fn a_slow_follower_that_each_commit_needs_relieves_a_leader_with_a_cut_link() {
+    let mut rig = Rig::with_priorities(&[90, 50, 0]);
+    rig.sync_times.insert(2, SLOW_SYNC);
+    rig.disconnect([0, 1]);
+    rig.write(0, 1, TIMEOUT);
+    assert!(timeouts_until_it_leads(&mut rig, 2).is_some_and(|timeouts| timeouts <= 2));
+    assert!(rig.stays_with(2));
+}
+
+#[test]
+fn slowness_still_bars_a_follower_that_no_commit_needs_or_that_reaches_no_more_voters() {
+    let mut rig = Rig::with_priorities(&[50; 5]);
+    rig.sync_times.extend([2, 3, 4].map(|node| (node, SLOW_SYNC)));
+    rig.disconnect([0, 1]);
+    rig.write(0, 1, TIMEOUT);
+    assert!(rig.stays_with(0));
+
+    let mut rig = Rig::with_priorities(&[50, 50, 90]);
+    rig.sync_times.insert(2, SLOW_SYNC);
+    rig.cut.insert(1);
+    rig.write(0, 1, TIMEOUT);
+    assert!(rig.stays_with(0));
+}
+
+#[test]
 fn a_slow_leader_stays_if_a_link_soon_returns_or_a_follower_hangs_after_it_has_called() {
     let timeout = Settings::for_tests().tuning.election_timeout_min;
     let faults: [fn(&mut Rig, Span); 2] = [
