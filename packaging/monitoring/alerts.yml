@@ -9,7 +9,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.job }} has no leader, and accepts no writes."
-          description: "Start the stopped nodes, and check the network between the nodes."
+          description: "Start the stopped nodes, and check the network. If only one node of a pair is back, `raftkv status` may advise `raftkv witness claim`."
       - alert: RaftkvNodeDown
         expr: up{job=~".*raftkv.*"} == 0
         for: 1m

@@ -184,6 +184,9 @@ fn check(typed: &MergedSettings) -> Result<Config, ConfigError> {
     let listen_etcd = ports.etcd(&mut warnings)?;
     let progress = settings.etcd_progress_interval.unwrap_or(Millis(front::etcd::limits::PROGRESS_INTERVAL_MS));
     let priority = settings.leader_priority.unwrap_or(DEFAULT_PRIORITY.into());
+    let replace_lost_disk =
+        settings.replace_lost_disk.unwrap_or(OptionalTimeout::For(Millis(limits::REPLACE_LOST_DISK_MS)));
+    let claim_after = settings.witness_claim_after.unwrap_or(OptionalTimeout::Never);
     let bcrypt_cost = settings.bcrypt_cost.unwrap_or(front::etcd::limits::BCRYPT_COST);
     let operations = settings.etcd_operations_max.unwrap_or(front::etcd::limits::OPERATIONS_MAX as u32);
     let request = settings.etcd_request_bytes_max.unwrap_or(Size(limits::ETCD_REQUEST_BYTES.default));
@@ -293,7 +296,8 @@ fn check(typed: &MergedSettings) -> Result<Config, ConfigError> {
         logging: logging::options(typed, id, &mut warnings)?,
         members,
         join: settings.join.as_ref().map(|Addresses(join)| join.clone()).unwrap_or_default(),
-        replace_lost_after: replace_lost_after(typed)?,
+        replace_lost_after: optional_span(typed, "replace-lost-disk", replace_lost_disk)?,
+        claim_after: optional_span(typed, "witness-claim-after", claim_after)?,
         admits_new_nodes: settings.admit_new_nodes == Some(true),
         is_level_held: settings.cluster_level == Some(ClusterLevel::Hold),
         leader_priority: bounded(typed, "leader-priority", priority, priority.into())? as u8,
@@ -466,12 +470,10 @@ fn witness_access(
     Ok(WitnessAccess { credentials_file, role })
 }
 
-fn replace_lost_after(typed: &MergedSettings) -> Result<Option<Span>, ConfigError> {
-    match typed.settings.replace_lost_disk.unwrap_or(OptionalTimeout::For(Millis(limits::REPLACE_LOST_DISK_MS))) {
+fn optional_span(typed: &MergedSettings, key: &str, value: OptionalTimeout) -> Result<Option<Span>, ConfigError> {
+    match value {
         OptionalTimeout::Never => Ok(None),
-        OptionalTimeout::For(time) => {
-            bounded(typed, "replace-lost-disk", time, time.0).map(|time| Some(Span::millis(time.0)))
-        }
+        OptionalTimeout::For(time) => bounded(typed, key, time, time.0).map(|time| Some(Span::millis(time.0))),
     }
 }
 

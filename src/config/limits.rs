@@ -33,5 +33,9 @@ pub const REPLACE_LOST_DISK_MS: u64 = 300_000;
 pub const REPLACE_LOST_DISK_MS_MIN: u64 = 1_000;
 /// Highest configurable value for [`REPLACE_LOST_DISK_MS`], apart from `never`.
 pub const REPLACE_LOST_DISK_MS_MAX: u64 = 30 * 24 * 3_600_000;
+/// Lowest configurable value for `witness-claim-after`, in milliseconds.
+pub const WITNESS_CLAIM_AFTER_MS_MIN: u64 = 1_000;
+/// Highest configurable value for `witness-claim-after`, apart from `never`.
+pub const WITNESS_CLAIM_AFTER_MS_MAX: u64 = 30 * 24 * 3_600_000;
 /// Interval at which a node retries resolving its own host name, in milliseconds.
 pub const NAMES_RETRY_MS: u64 = 500;

@@ -131,6 +131,11 @@ settings! {
     /// Without other credentials for the witness, ask the metadata service for the role of this machine or container [default: false]
     #[arg(long, env = "RAFTKV_WITNESS_INSTANCE_ROLE", value_parser = reader::<bool>("witness-instance-role"), num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     witness_instance_role: bool,
+    /// A node of a pair that starts without the other one goes on alone after this time; only for machines that are
+    /// never restored from images [default: never]
+    #[arg(long, env = "RAFTKV_WITNESS_CLAIM_AFTER", value_parser = reader::<OptionalTimeout>("witness-claim-after"), value_name = "TIME")]
+    witness_claim_after: OptionalTimeout =
+        RELOADS.millis(limits::WITNESS_CLAIM_AFTER_MS_MIN, limits::WITNESS_CLAIM_AFTER_MS_MAX),
 
     ["Addresses"]
     /// Address to listen on for clients [default: this node's entry in --peers]

@@ -347,6 +347,10 @@ pub const STOP_CLAIM_MS: u64 = 500;
 pub const STOP_OFFER_MS: u64 = 2_500;
 /// The time at which the member exits, unless a disarming has arrived. The rest is for one that is on its way.
 pub const STOP_WAIT_MS: u64 = 3_000;
+/// How long the other voter of a pair may be stalled before this one claims. A single sync hangs after just that time.
+pub const PARTNER_STALLED_MS: u64 = SYNC_HUNG_MS - SYNC_OVERDUE_MS;
+/// How long a demoted member must not have been stalled before its promotion. An idle disk is probed meanwhile.
+pub const PARTNER_RECOVERED_MS: u64 = 2 * SLOW_DISK_PROBE_MS;
 /// How long a request to the witness may take before it is repeated.
 pub const WITNESS_TIMEOUT_MS: u64 = 2_000;
 /// The first pause after a request to the witness has failed. It doubles with each further failure.

@@ -87,6 +87,13 @@ pub fn read(disk: &Disk, dir: &Path) -> Vec<Loss> {
     disk.list(dir).unwrap_or_default().into_iter().filter(is_record).take(RECORDS_MAX).map(loss).collect()
 }
 
+/// Whether a loss with this cause is recorded, or may be, because the directory cannot be listed.
+pub fn may_have(disk: &Disk, dir: &Path, cause: Cause) -> bool {
+    let Ok(names) = disk.list(dir) else { return true };
+    let prefix = cause.prefix();
+    names.iter().filter_map(|name| name.to_str()).any(|name| name.starts_with(&prefix) && name.ends_with(SUFFIX))
+}
+
 fn first_line(disk: &Disk, path: &Path) -> io::Result<String> {
     let file = disk.open_to_read(path)?;
     let mut bytes = vec![0; file.size()?.min(TEXT_BYTES_MAX) as usize];

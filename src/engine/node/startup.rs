@@ -12,6 +12,7 @@ use log::{info, warn};
 use protocol::configuration::Configuration;
 use protocol::format::ClusterIdentity;
 use protocol::{EntryId, Incarnation, Index, Position};
+use storage::losses::{self, Cause};
 use storage::snapshot::{self, RunBoth, SnapshotError, Snapshots, Summary};
 use storage::wal::{self, Directory, LogReader, Wal, WalError};
 
@@ -162,7 +163,9 @@ fn open_files(
         .map_err(|cause| format!("cannot read the changes of users from the log in {}: {cause}", dir.display()))
         .map_err(|reason| StorageError::Wal(WalError::Refused { reason }))?;
     let written_ms = time_of_last_entry(&found, &store);
-    let recovered = replica::Recovered { predicted_users, ..for_replica(found, applied, file, configuration) };
+    let is_known_copy = losses::may_have(log, dir, Cause::Copy);
+    let recovered =
+        replica::Recovered { predicted_users, is_known_copy, ..for_replica(found, applied, file, configuration) };
     Ok(Storage { wal, snapshots, store, recovered, incarnation, starts, beginning, is_torn, written_ms })
 }
 
@@ -240,7 +243,7 @@ fn for_replica(
         is_refusing: found.commit.is_refusing,
         tail: found.tail,
     };
-    replica::Recovered { identity: found.meta.identity, log, snapshot, predicted_users: None }
+    replica::Recovered { identity: found.meta.identity, log, snapshot, predicted_users: None, is_known_copy: false }
 }
 
 /// Classifies a log error. If the log begins after the loaded snapshot and snapshots were set aside as damaged, that damage is the cause.

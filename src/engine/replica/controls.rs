@@ -78,6 +78,11 @@ impl Replica {
         self.local.witness.set_priority(priority);
     }
 
+    /// Applies the setting `witness-claim-after` (C-383).
+    pub fn set_claim_after(&mut self, wait: Option<Span>) {
+        self.local.witness.trust.claim_after = wait;
+    }
+
     /// Leader only: begins to set the witness under a new id, or to remove it. The attempt ends with the leadership,
     /// and after [`WITNESS_CHANGE_MS`](crate::limits::WITNESS_CHANGE_MS).
     pub fn set_witness(&mut self, now: Time, witness: Option<Witness>) -> Result<(), NotChanged> {

@@ -78,7 +78,7 @@ impl Local {
             disks: Disks::new(now),
             trimming: Trimming::default(),
             watches: Watches::default(),
-            witness: WitnessClient::new(&settings),
+            witness: WitnessClient::new(now, &settings),
             digests: Digests::every(limits::DIGEST_INTERVAL),
             reclaim: Reclaim::default(),
             chores: Chores::all_due(),

@@ -117,8 +117,9 @@ impl Replica {
     /// there may already be effects.
     pub fn new(now: Time, settings: Settings, recovered: Recovered, store: Store) -> Self {
         assert_ne!(settings.incarnation, Incarnation(0), "the incarnation is durable before there is a replica (C-17)");
-        let Recovered { identity, log, snapshot, predicted_users } = recovered;
+        let Recovered { identity, log, snapshot, predicted_users, is_known_copy } = recovered;
         let mut local = Local::new(now, settings, identity.clone(), store);
+        local.witness.trust.is_known_copy = is_known_copy;
         let phase = match identity {
             Some(identity) => {
                 let mut member = Member::new(now, &identity, log, snapshot, SpaceLimits::default(), &mut local);

@@ -118,6 +118,7 @@ impl Rig {
                 log: raft::Recovered::empty(&ClusterIdentity { cluster: ClusterId(0), members: Vec::new() }),
                 snapshot: None,
                 predicted_users: None,
+                is_known_copy: false,
             };
             Replica::new(Time(0), settings, empty, Store::new())
         };
@@ -689,6 +690,7 @@ fn a_non_founder_waits_for_its_admission_in_the_log_c32() {
         identity: Some(identity),
         snapshot: None,
         predicted_users: None,
+        is_known_copy: false,
     };
     let mut replica = Replica::new(Time(0), settings, recovered, Store::new());
     let (mut now, mut effects) = (Time(0), Effects::default());

@@ -96,7 +96,7 @@ impl World {
         })
     }
 
-    fn open_stopped(&mut self, id: u32, disk: VirtualDisk) -> Storage {
+    pub fn open_stopped(&mut self, id: u32, disk: VirtualDisk) -> Storage {
         let options = self.nodes[id as usize].wal_options(&self.profile);
         open(disk, options).unwrap_or_else(|error| violated("C-225: a live copy starts", id, format!("{error:?}")))
     }

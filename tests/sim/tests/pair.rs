@@ -41,6 +41,8 @@ fn sabotage_of_a_pair_is_found() {
         (Bug::AloneAsAfterTransfer, "C-381", 0),
         (Bug::AloneDespitePromise, "C-14: only the newest leader has a lease", 48),
         (Bug::CopyClaims, LOST_ENTRY, 412),
+        (Bug::KnownCopyTrusted, LOST_ENTRY, 7),
+        (Bug::SettingVouches, "C-383: the setting wins only an open ticket", 7),
         (Bug::DemotionSentEarly, "C-384", 0),
         (Bug::ArmsWhileArmed, TWO_LEADERS, 99),
         (Bug::ArmedVotersChange, LOST_ENTRY, 461),

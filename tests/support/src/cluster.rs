@@ -180,7 +180,7 @@ impl Node {
     fn new(id: u32, size: u32, shared: Settings, access: etcd::Access) -> Node {
         let no_cluster = ClusterIdentity { cluster: ClusterId(0), members: Vec::new() };
         let log = raft::Recovered::empty(&no_cluster);
-        let recovered = Recovered { identity: None, log, snapshot: None, predicted_users: None };
+        let recovered = Recovered { identity: None, log, snapshot: None, predicted_users: None, is_known_copy: false };
         let store = Store::new();
         let reader = store.reader();
         let mut replica = Replica::new(Time(0), replica_settings(id, size), recovered, store);

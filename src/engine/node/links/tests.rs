@@ -38,7 +38,7 @@ impl Rig {
         let replica = Replica::new(
             Time(0),
             settings,
-            Recovered { identity: Some(identity), log, snapshot: None, predicted_users: None },
+            Recovered { identity: Some(identity), log, snapshot: None, predicted_users: None, is_known_copy: false },
             Store::new(),
         );
         let mut links = Links::new(NodeId(1), Vec::new(), &["seed:2".to_owned()], 1);
@@ -154,7 +154,7 @@ fn an_empty_node_accepts_only_the_cluster_that_answers_at_the_addresses_in_its_s
         let of_retired = Hello { cluster: ClusterId(6), incarnation: Incarnation(9), ..of_leader.clone() };
         let settings = Settings { id: NodeId(0), incarnation: Incarnation(200), ..Settings::for_tests() };
         let log = raft::Recovered::empty(&ClusterIdentity { cluster: ClusterId(0), members: Vec::new() });
-        let recovered = Recovered { identity: None, log, snapshot: None, predicted_users: None };
+        let recovered = Recovered { identity: None, log, snapshot: None, predicted_users: None, is_known_copy: false };
         empty.replica = Replica::new(empty.now, settings, recovered, Store::new());
         empty.links = Links::new(NodeId(0), Vec::new(), &["seed:2".to_owned()], 1);
         empty.links.set_members(empty.now, &[member(1)], &empty.replica);

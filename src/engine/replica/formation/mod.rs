@@ -348,6 +348,11 @@ impl Formation {
         self.refusals.values().chain(&self.callers.reported).cloned().collect()
     }
 
+    /// Whether a peer has refused this node, and has not accepted it since.
+    pub(super) fn is_turned_away(&self) -> bool {
+        !self.turned_away.is_empty()
+    }
+
     /// Shows the finding like a refusal, for as long as its cause recurs.
     pub(super) fn show_in_status(&mut self, now: Time, finding: Finding) {
         self.callers.reported = Some((now, finding));

@@ -293,7 +293,7 @@ impl Member {
         effects.more |= calls.advance(now, &mut appender, &mut self.leadership, &mut local.disks, settings, effects);
         self.members.change_if_due(
             now,
-            local.witness.probation(),
+            local.witness.probation(now),
             effects,
             &mut self.leadership,
             &mut appender,

@@ -14,10 +14,10 @@ use crate::replica::{MemberChange, Settings, awaits_promotion, is_listed_as_lear
 
 /// The next automatic change: promoting a learner that has caught up, recording the new addresses of a member that has
 /// moved, replacing a node's lost data directory with its current one, binding a reservation, or admitting a new node.
-/// The demoted member of a pair must have been in sync for `probation`.
+/// The demoted member of a pair must have been in sync for `probation`, and is not promoted without one.
 pub fn change_due(
     now: Time,
-    probation: Span,
+    probation: Option<Span>,
     Appender { raft, states, formation, .. }: &Appender<'_>,
     settings: &Settings,
 ) -> Option<MemberChange> {
@@ -33,6 +33,7 @@ pub fn change_due(
             wait = settings.tuning.election_timeout_min;
         }
         if is_demoted(node) {
+            let Some(probation) = probation else { return false };
             wait = wait.max(probation);
         }
         learner.is_to_vote && states.time_in_sync(now, raft, node) >= Some(wait)

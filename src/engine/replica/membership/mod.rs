@@ -79,7 +79,7 @@ impl Members {
     pub fn change_if_due(
         &mut self,
         now: Time,
-        probation: Span,
+        probation: Option<Span>,
         effects: &mut Effects,
         leadership: &mut Leadership,
         appender: &mut Appender<'_>,

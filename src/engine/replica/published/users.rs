@@ -98,7 +98,8 @@ mod tests {
         let mut prediction = Prediction::new(Arc::default());
         prediction.add(&entry);
         let predicted_users = Some(prediction.users().clone());
-        let recovered = Recovered { identity: Some(identity), log, snapshot: None, predicted_users };
+        let recovered =
+            Recovered { identity: Some(identity), log, snapshot: None, predicted_users, is_known_copy: false };
         let replica = Replica::new(Time(0), Settings::for_tests(), recovered, Store::new());
         let known = replica.local.published.users.known();
         assert!(

@@ -48,7 +48,7 @@ impl Rig {
         let replica = Replica::new(
             self.now,
             settings,
-            Recovered { identity: None, log: empty, snapshot: None, predicted_users: None },
+            Recovered { identity: None, log: empty, snapshot: None, predicted_users: None, is_known_copy: false },
             Store::new(),
         );
         match self.replicas.get_mut(id as usize) {
@@ -412,7 +412,8 @@ fn the_history_yields_to_the_disk_of_a_new_voter_in_the_batch_that_promotes_it_c
 fn a_restarted_member_publishes_its_cluster_before_its_first_batch_c177() {
     let identity = ClusterIdentity { cluster: ClusterId(7), members: vec![member(0, 100), member(1, 101)] };
     let log = raft::Recovered::empty(&identity);
-    let recovered = Recovered { identity: Some(identity), log, snapshot: None, predicted_users: None };
+    let recovered =
+        Recovered { identity: Some(identity), log, snapshot: None, predicted_users: None, is_known_copy: false };
     let settings = Settings { id: NodeId(0), incarnation: Incarnation(100), ..Settings::for_tests() };
     let published = Replica::new(Time(0), settings, recovered, Store::new()).published();
     assert_eq!((published.cluster(), published.replayed_at()), (ClusterId(7), None));

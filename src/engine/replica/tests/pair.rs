@@ -10,7 +10,9 @@ use super::members::member;
 use super::*;
 use crate::limits::WITNESS_CHANGE_MS;
 
+mod stalls;
 mod stops;
+mod trust;
 
 const ELECTION_TIMEOUT: Span = Span::millis(300);
 const STEP: Span = Span::millis(10);
@@ -202,7 +204,13 @@ impl PairRig {
             recovered.last = header.position();
         }
         recovered.tail = log;
-        let recovered = Recovered { identity: Some(identity), log: recovered, snapshot: None, predicted_users: None };
+        let recovered = Recovered {
+            identity: Some(identity),
+            log: recovered,
+            snapshot: None,
+            predicted_users: None,
+            is_known_copy: false,
+        };
         self.rig.replicas[node] = Replica::new(self.rig.now, settings, recovered, Store::new());
         self.rig.bucket_requests.retain(|(from, _)| *from != node);
         self.rig.cut.clear();

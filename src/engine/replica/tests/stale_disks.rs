@@ -112,7 +112,8 @@ fn restarted_founder(is_growth_marked: bool) -> Rig {
         growth: Index(is_growth_marked.into()),
         ..empty
     };
-    let recovered = Recovered { identity: Some(identity), log, snapshot: None, predicted_users: None };
+    let recovered =
+        Recovered { identity: Some(identity), log, snapshot: None, predicted_users: None, is_known_copy: false };
     let settings = Settings { incarnation: Incarnation(100), ..Settings::for_tests() };
     rig.replicas[0] = Replica::new(rig.now, settings, recovered, Store::new());
     rig.cut.insert(0);

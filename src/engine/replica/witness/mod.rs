@@ -17,15 +17,18 @@
 //! While both members work, each writes the notice of a new epoch, and checks that its ticket can still be won.
 //!
 //! The work has three parts. `reporting` watches the other member, `arming` makes the leader's changes of the pairing,
-//! and `tasks` has the requests to the bucket. `stop` lets a member go without the bucket.
+//! and `tasks` has the requests to the bucket. `stop` lets a member go without the bucket, `stalls` judges the other
+//! member's disk, and `trust` lets a process claim after a power cut.
 
 mod arming;
 mod claim;
 mod inspection;
 mod partner;
 mod reporting;
+mod stalls;
 mod stop;
 mod tasks;
+mod trust;
 
 use base::time::{Span, Time};
 use protocol::disk::DiskReport;
@@ -37,8 +40,10 @@ use raft::{AppendSequence, Raft};
 use self::arming::{Arming, NewWitness, Probation, with_witness};
 use self::inspection::ticket_of_interest;
 use self::reporting::Reporting;
+use self::stalls::Stalls;
 use self::stop::OwnStop;
 use self::tasks::BucketTasks;
+use self::trust::Trust;
 use super::appender::Appender;
 use super::formation::Formation;
 use super::{BucketAnswer, Effects, EpochState, NotChanged, PairCondition, Settings};
@@ -52,8 +57,10 @@ pub struct WitnessClient {
     reporting: Reporting,
     arming: Arming,
     probation: Probation,
+    stalls: Stalls,
     tasks: BucketTasks,
     stop: Option<OwnStop>,
+    pub trust: Trust,
     /// The last term in which this process has led.
     led: Term,
     condition: PairCondition,
@@ -61,13 +68,15 @@ pub struct WitnessClient {
 }
 
 impl WitnessClient {
-    pub fn new(settings: &Settings) -> WitnessClient {
+    pub fn new(now: Time, settings: &Settings) -> WitnessClient {
         WitnessClient {
             reporting: Reporting::new(),
             arming: Arming::default(),
             probation: Probation::default(),
+            stalls: Stalls::default(),
             tasks: BucketTasks::new(settings),
             stop: None,
+            trust: Trust::new(now),
             led: Term(0),
             condition: PairCondition::default(),
             next_deadline: Time::NEVER,
@@ -85,10 +94,11 @@ impl WitnessClient {
         self.next_deadline
     }
 
-    /// How long the demoted member must have been in sync before it is promoted.
+    /// How long the demoted member must have been in sync before it is promoted, or `None` while its disk bars that.
     #[inline]
-    pub fn probation(&self) -> Span {
-        self.probation.span
+    pub fn probation(&self, now: Time) -> Option<Span> {
+        let span = self.probation.span;
+        if self.stalls.has_other_recovered(now, span) { Some(span) } else { None }
     }
 
     pub fn set_priority(&mut self, priority: u8) {
@@ -191,6 +201,8 @@ impl WitnessClient {
             None => false,
         };
         self.reporting.report_if_due(now, disk, awaits_demotion, appender, settings.tuning.heartbeat, effects);
+        let partner = self.reporting.partner.as_ref().map(|partner| partner.node);
+        self.stalls.watch(now, disk, partner, appender.raft, appender.states);
 
         self.tasks.inspections.note_leader(appender.raft);
         let wait_ends = self.tasks.inspections.release_elections_if_due(now, appender.raft);
@@ -198,8 +210,10 @@ impl WitnessClient {
         // The tasks follow from the pairing, so its changes come first.
         self.change_pairing(now, disk, timeout, appender, effects);
         let may_claim = !disk.is_stopping && !appender.rules.is_read_only();
-        let claims_at = if may_claim { self.reporting.partner_fails_at(timeout) } else { Time::NEVER };
-        self.tasks.advance(now, now >= claims_at, &mut self.arming, appender.raft, effects);
+        let claims_at = if may_claim { self.reporting.partner_fails_at(&self.stalls, timeout) } else { Time::NEVER };
+        let on_trust = self.trust.ticket(now, appender.raft, appender.formation);
+        let to_claim = if now >= claims_at { self.tasks.claimable_ticket(on_trust, appender.raft) } else { None };
+        self.tasks.advance(now, to_claim, &mut self.arming, appender.raft, effects);
 
         self.next_deadline = Time::NEVER;
         if appender.raft.configuration().pairing.witness.is_some() || self.is_setting_witness() {
@@ -314,6 +328,9 @@ fn describe_change(before: PairCondition, after: PairCondition, raft: &Raft) -> 
     Some(match pairing.demoted {
         Some(node) if before.demoted_since.is_none() => {
             format!("node {node} has no vote until it has caught up, so new writes are on one disk")
+        }
+        _ if after.is_claiming && !before.is_claiming && !after.is_current => {
+            format!("this node has waited for `witness-claim-after`, so it claims the ticket of epoch {epoch}")
         }
         _ if after.is_claiming && !before.is_claiming => {
             format!("the other voter has failed, so this node claims the ticket of epoch {epoch}")

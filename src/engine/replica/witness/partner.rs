@@ -6,6 +6,7 @@ use base::time::{Span, Time};
 use protocol::pair::PairReport;
 use protocol::{Incarnation, NodeId};
 
+use super::stalls::Stalls;
 use crate::limits;
 
 /// The other voter's disk, as this node sees it.
@@ -57,12 +58,16 @@ impl Partner {
     }
 
     /// The time from which this node claims, unless it hears from the partner.
-    pub fn fails_at(&self, own: &PairReport, election_timeout: Span) -> Time {
-        if let Some(report) = self.report
-            && (report.is_leaving || report.is_hung)
-        {
+    pub fn fails_at(&self, own: &PairReport, stalls: &Stalls, election_timeout: Span) -> Time {
+        if self.is_leaving() {
             return self.heard;
         }
+        let is_hung = self.report.is_some_and(|report| report.is_hung);
+        stalls.other_fails_at(is_hung).min(self.absent_at(own, election_timeout))
+    }
+
+    /// The time from which the partner has been silent or disconnected for too long.
+    fn absent_at(&self, own: &PairReport, election_timeout: Span) -> Time {
         // If only the link has failed, both members claim. The one that would serve worse waits twice as long.
         let rank = |report: &PairReport| (Reverse(report.is_stalled), report.priority);
         let is_outranked = self.report.is_some_and(|report| rank(&report) > rank(own));
@@ -108,7 +113,7 @@ mod tests {
     #[test]
     fn the_member_with_the_better_disk_or_else_the_higher_priority_claims_first() {
         let partner = heard_at_zero(report(50, false));
-        let wait = |own| partner.fails_at(&own, TIMEOUT).since(Time(0));
+        let wait = |own| partner.absent_at(&own, TIMEOUT).since(Time(0));
         assert_eq!([report(50, false), report(60, false)].map(wait), [TIMEOUT; 2]);
         assert_eq!([report(40, false), report(60, true)].map(wait), [TIMEOUT.times(2); 2]);
     }
@@ -117,7 +122,7 @@ mod tests {
     fn the_head_start_of_a_preferred_member_is_short_if_its_process_is_gone() {
         let mut partner = heard_at_zero(report(60, false));
         partner.set_connected(Time(0), false);
-        assert_eq!(partner.fails_at(&report(50, false), TIMEOUT), Time(0) + Span::millis(500));
+        assert_eq!(partner.absent_at(&report(50, false), TIMEOUT), Time(0) + Span::millis(500));
     }
 
     #[test]
@@ -139,6 +144,6 @@ mod tests {
         let mut partner = heard_at_zero(own);
         partner.set_connected(Time(0) + Span::millis(900), false);
         partner.heard(Time(0) + Span::millis(950));
-        assert_eq!(partner.fails_at(&own, TIMEOUT), Time(0) + TIMEOUT);
+        assert_eq!(partner.absent_at(&own, TIMEOUT), Time(0) + TIMEOUT);
     }
 }

@@ -8,6 +8,7 @@ use protocol::{Incarnation, NodeId};
 use raft::Raft;
 
 use super::partner::Partner;
+use super::stalls::Stalls;
 use crate::limits;
 use crate::replica::appender::Appender;
 use crate::replica::formation::Formation;
@@ -110,7 +111,7 @@ impl Reporting {
     }
 
     /// The time from which the partner counts as failed, unless this node hears from it.
-    pub fn partner_fails_at(&self, election_timeout: Span) -> Time {
-        self.partner.as_ref().map_or(Time::NEVER, |partner| partner.fails_at(&self.own, election_timeout))
+    pub fn partner_fails_at(&self, stalls: &Stalls, election_timeout: Span) -> Time {
+        self.partner.as_ref().map_or(Time::NEVER, |partner| partner.fails_at(&self.own, stalls, election_timeout))
     }
 }

@@ -13,7 +13,7 @@ use super::arming::Arming;
 use super::claim::Claim;
 use super::inspection::{Inspection, Inspections, ticket_of_interest};
 use crate::limits;
-use crate::replica::{BucketAction, BucketAnswer, BucketObject, BucketRequest, Effects, Holder, Settings};
+use crate::replica::{BucketAction, BucketAnswer, BucketObject, BucketRequest, Effects, EpochState, Holder, Settings};
 
 #[derive(Debug)]
 pub struct BucketTasks {
@@ -77,16 +77,28 @@ impl BucketTasks {
         }
     }
 
+    /// The ticket that this process would claim if the other member failed. `on_trust` is the one that
+    /// `witness-claim-after` permits.
+    pub fn claimable_ticket(&self, on_trust: Option<Ticket>, raft: &Raft) -> Option<Ticket> {
+        if let Some(ticket) = pair::claimable_ticket(raft) {
+            return Some(ticket);
+        }
+        // A claim on trust would lose a ticket that is taken, and `status` would then advise no operator's claim.
+        let ticket = on_trust?;
+        let was_open = self.inspections.state_of(ticket) == Some(EpochState::Open) || self.claim_for(ticket).is_some();
+        if was_open { Some(ticket) } else { None }
+    }
+
     /// Begins the task that the state calls for, unless that is the present one, and sends a request that is due.
     pub fn advance(
         &mut self,
         now: Time,
-        has_partner_failed: bool,
+        to_claim: Option<Ticket>,
         arming: &mut Arming,
         raft: &mut Raft,
         effects: &mut Effects,
     ) {
-        let wanted = self.wanted_task(now, has_partner_failed, arming, raft);
+        let wanted = self.wanted_task(now, to_claim, arming, raft);
         if wanted != self.task() {
             self.work = None;
             if let Some(task) = wanted {
@@ -97,8 +109,8 @@ impl BucketTasks {
     }
 
     /// The first of these that applies: a claim, the marker of a new witness, an announcement, an inspection.
-    fn wanted_task(&self, now: Time, has_partner_failed: bool, arming: &Arming, raft: &Raft) -> Option<Task> {
-        if has_partner_failed && let Some(ticket) = pair::claimable_ticket(raft) {
+    fn wanted_task(&self, now: Time, to_claim: Option<Ticket>, arming: &Arming, raft: &Raft) -> Option<Task> {
+        if let Some(ticket) = to_claim {
             let is_decided = self.claim_for(ticket).is_some_and(|claim| claim.action().is_none());
             if !is_decided {
                 return Some(Task::Claim(ticket));

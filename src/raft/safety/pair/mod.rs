@@ -86,12 +86,24 @@ impl PairState {
 
 /// The ticket that this node may claim now. The replica claims it once the other member seems to have failed (C-380).
 pub fn claimable_ticket(raft: &Raft) -> Option<Ticket> {
-    // Only an armed epoch has a ticket.
-    let ticket = raft.configuration().pairing.ticket()?;
     // An older copy of the data directory would lead without committed entries (C-383).
     if !raft.pair.is_current {
         return None;
     }
+    usable_ticket(raft)
+}
+
+/// The ticket that this node may claim without being current, if its machine is never restored from a copy (C-383).
+pub fn claimable_ticket_on_trust(raft: &Raft) -> Option<Ticket> {
+    if raft.short_copy.is_some() {
+        return None;
+    }
+    usable_ticket(raft)
+}
+
+fn usable_ticket(raft: &Raft) -> Option<Ticket> {
+    // Only an armed epoch has a ticket.
+    let ticket = raft.configuration().pairing.ticket()?;
     // An epoch has only one ticket, so a winner that cannot use it would block both members. It must therefore be
     // able to lead, which a node is not if it knows of committed entries that its log lacks. It must also still be in
     // this epoch after a crash.
@@ -157,6 +169,8 @@ pub(crate) fn next_deadline(raft: &Raft) -> Time {
 fn lead_alone(raft: &mut Raft, now: Time) {
     base::mark!("raft: gone on alone");
     raft.pair.ticket = None;
+    // A holder that has claimed on trust decides the history from here on, so it awaits no evidence as the sole voter.
+    raft.pair.is_current = true;
     raft.lead(now);
     append_demotion(raft, now).expect("a new leader is not handing over");
 }

@@ -72,6 +72,7 @@ impl Live {
         replica.set_history_retention(now, config.history_retention);
         replica.set_level_held(config.is_level_held);
         replica.set_leader_priority(config.leader_priority);
+        replica.set_claim_after(config.claim_after);
         replica.set_reads_by(config.reads_by);
     }
 

@@ -57,6 +57,8 @@ pub struct Config {
     pub is_level_held: bool,
     /// A leader hands over to a voter with a higher one.
     pub leader_priority: u8,
+    /// How long after its start the member of a pair claims without having met the other one (C-383).
+    pub claim_after: Option<Span>,
     /// Where this node finds its credentials for a witness.
     pub witness_access: s3::witness::Access,
     /// How the leader confirms its leadership for linearizable reads (C-14).

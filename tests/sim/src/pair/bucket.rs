@@ -69,7 +69,7 @@ impl Bucket {
         self.objects.get(&(witness, object)).is_some_and(|holder| holder.disk != rival.disk)
     }
 
-    fn execute(&mut self, witness: u64, action: BucketAction) -> BucketAnswer {
+    pub fn execute(&mut self, witness: u64, action: BucketAction) -> BucketAnswer {
         match action {
             BucketAction::Read(object) => {
                 self.objects.get(&(witness, object)).map_or(BucketAnswer::Absent, |holder| BucketAnswer::Found(*holder))

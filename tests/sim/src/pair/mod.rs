@@ -2,7 +2,7 @@
 //!
 //! Most seeds add the [`faults`] and [`copies`] of a pair to those of the nemesis, and the oracle judges them as in any
 //! run. The others have one of the single [`failures`] at a time, and demand that writes resume. After healing, both
-//! voters must be able to claim a ticket that can be won ([`checks`]).
+//! voters must be able to claim a ticket that can be won ([`checks`]). Some seeds are [`unattended`] sites instead.
 
 mod bucket;
 mod checks;
@@ -10,6 +10,7 @@ mod copies;
 mod failures;
 mod faults;
 mod stops;
+mod unattended;
 
 use base::time::{Span, Time};
 use engine::replica::{BucketAction, BucketAnswer, Replica};
@@ -23,6 +24,7 @@ use self::copies::{Backup, Latest};
 use self::failures::Failing;
 use self::faults::Fault;
 use self::stops::Stop;
+use self::unattended::Trial;
 use crate::node::Node;
 use crate::phases::Phase;
 use crate::profile::Profile;
@@ -56,6 +58,7 @@ pub struct PairSimulation {
     latest: Option<Latest>,
     faults: Vec<Fault>,
     failing: Option<Failing>,
+    trial: Option<Trial>,
     /// The end of the last single failure, which comes after its judgement. No other begins until then.
     fails_until: Time,
     /// The operator sets the witness again as soon as a leader accepts that.
@@ -75,10 +78,11 @@ pub struct PairSimulation {
 impl Profile {
     /// A short profile of two founders with a witness. Some seeds have a third node that comes and goes.
     pub fn pair(seed: u64) -> Self {
-        if seed.is_multiple_of(8) {
+        if seed.is_multiple_of(8) || unattended::has_seed(seed) {
             let calm = Self::before_slowness(seed, 2);
             let think = Span::millis(200);
-            return Self { pair: true, single_failures: true, slow_nodes: 0, think, turmoil: Span::secs(25), ..calm };
+            let turmoil = Span::secs(if unattended::has_seed(seed) { 60 } else { 25 });
+            return Self { pair: true, single_failures: true, slow_nodes: 0, think, turmoil, ..calm };
         }
         let mut random = Random::of(seed, "pair");
         let nodes = random.pick(&[2, 2, 3]);
@@ -142,6 +146,7 @@ impl World {
             self.pair.wants_new_witness &= !is_set && !self.is_any_disk_harmed();
         }
         match self.phase {
+            Phase::Safety if unattended::has_seed(self.profile.seed) => self.poll_unattended(),
             Phase::Safety if self.profile.single_failures => self.poll_failures(),
             Phase::Safety => self.strike_pair(),
             Phase::Liveness(_) | Phase::Equal { .. } => self.heal_pair(),
