@@ -80,6 +80,7 @@ class Raftkv(Cluster):
         # Only a pair has a bucket, which is its witness.
         self.bucket = bucket
         self.priorities = [50 for _ in self.hosts]
+        self.claim_after = "never"
 
     def settings(self, host: int) -> dict[str, object]:
         return {
@@ -89,6 +90,7 @@ class Raftkv(Cluster):
             "listen-etcd": f"{name(host)}:{ETCD_PORT}",
             "listen-redis": f"{name(host)}:{REDIS_PORT}",
             "leader-priority": self.priorities[host],
+            "witness-claim-after": self.claim_after,
             **self.security_settings(host),
             **({"witness-credentials": str(self.bucket.credentials)} if self.bucket else {}),
         }

@@ -20,6 +20,8 @@ from hosts import ROOT, SWITCH_ADDRESS, switch_port, volume
 from record import Target
 
 Inject = Callable[[Cluster, Target], AbstractContextManager[None]]
+# The setting `witness-claim-after` of the member that returns after a power cut.
+CLAIM_AFTER_S = 5
 
 
 @contextlib.contextmanager
@@ -146,6 +148,36 @@ def silent_bucket(requests: str, replies: str, cluster: Cluster, target: Target)
     return dropping(to_bucket, from_bucket)(cluster, target)
 
 
+@contextlib.contextmanager
+def stopped_without_bucket(cluster: Cluster, target: Target) -> Iterator[None]:
+    with silent_bucket("", "", cluster, target), ended_by(signal.SIGTERM, cluster, target):
+        yield
+
+
+@contextlib.contextmanager
+def power_cut(cluster: Cluster, target: Target) -> Iterator[None]:
+    """Both members of a pair are killed, and only the victim's neighbour starts again."""
+    assert isinstance(cluster, Raftkv)
+    # Each member is halted first, so that neither notices the end of the other.
+    for number in signal.SIGSTOP, signal.SIGKILL:
+        for member in cluster.members.values():
+            member.send_signal(number)
+    for member in cluster.members.values():
+        member.wait(30)
+    cluster.claim_after = f"{CLAIM_AFTER_S}s"
+    cluster.start(target.neighbour)
+    yield
+    cluster.start(target.victim)
+
+
+@contextlib.contextmanager
+def cut_link_and_slow_third(cluster: Cluster, target: Target) -> Iterator[None]:
+    (third,) = set(cluster.hosts) - {target.victim, target.neighbour}
+    slow_syncs = functools.partial(delayed_syncs, 0.5)
+    with cut_link(cluster, target), in_turns(slow_syncs, 1, 7, cluster, Target(third, target.victim)):
+        yield
+
+
 class Layer(enum.Enum):
     PROCESS = enum.auto()
     NETWORK = enum.auto()
@@ -227,4 +259,18 @@ WITNESS_FAULTS = {
         functools.partial(silent_bucket, OUTGOING, INCOMING),
     ),
 }
-FAULTS = MEMBER_FAULTS | WITNESS_FAULTS
+# These faults have rows of their own, and the search adds no second fault to them.
+PAIR_FAULTS = {
+    "stalled": Fault("each sync takes 2.3 s", Layer.DISK, functools.partial(delayed_syncs, 2.3), is_partial=True),
+    "power-cut": Fault("both members are killed, and only the other one returns", Layer.PROCESS, power_cut),
+    "stopped-offline": Fault("SIGTERM, while the bucket is silent", Layer.PROCESS, stopped_without_bucket),
+}
+LEADER_FAULTS = {
+    "cut-and-slow": Fault(
+        "as cut-link, and the other follower's syncs take 0.5 s for one second in eight",
+        Layer.NETWORK,
+        cut_link_and_slow_third,
+        is_partial=True,
+    ),
+}
+FAULTS = MEMBER_FAULTS | WITNESS_FAULTS | PAIR_FAULTS | LEADER_FAULTS

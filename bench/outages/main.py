@@ -19,7 +19,7 @@ from pathlib import Path
 import report
 import rules
 import trial
-from faults import FAULTS, MEMBER_FAULTS, WITNESS_FAULTS, Fault, Layer
+from faults import FAULTS, LEADER_FAULTS, MEMBER_FAULTS, PAIR_FAULTS, WITNESS_FAULTS, Fault, Layer
 from record import Place, Plan, Programs, Record, Step, System
 
 # A fault stands for the longer time where a hand-over may follow: that outlasts the longer limit, and a doubled wait.
@@ -41,7 +41,10 @@ def all_rows() -> list[Plan]:
         for name, fault in MEMBER_FAULTS.items():
             if place != Place.PREFERRED_FOLLOWER or fault.is_partial:
                 rows.append(Plan(System.RAFTKV, Step(name, place, seconds_of(fault))))
+    for name, fault in LEADER_FAULTS.items():
+        rows.append(Plan(System.RAFTKV, Step(name, Place.LEADER, seconds_of(fault))))
     of_pair = [(name, place) for place in (*PLAIN_PLACES, Place.PREFERRED_LEADER) for name in MEMBER_FAULTS]
+    of_pair += [(name, place) for place in PLAIN_PLACES for name in PAIR_FAULTS]
     for name, fault in WITNESS_FAULTS.items():
         of_pair += [(name, place) for place in ([Place.BUCKET] if fault.strikes_bucket else PLAIN_PLACES)]
     for name, place in of_pair:
@@ -91,11 +94,17 @@ def print_table(rows: list[Plan], records: dict[Plan, Record]) -> None:
 
 
 def described(title: str, faults: dict[str, Fault]) -> str:
-    return f"the faults of {title}:\n" + "".join(f"  {name:13}{one.description}\n" for name, one in faults.items())
+    return f"the faults of {title}:\n" + "".join(f"  {name:17}{one.description}\n" for name, one in faults.items())
 
 
 def main() -> int:
-    faults = described("a member", MEMBER_FAULTS) + "\n" + described("a witness", WITNESS_FAULTS)
+    groups = {
+        "a member": MEMBER_FAULTS,
+        "the leader of three": LEADER_FAULTS,
+        "the member of a pair": PAIR_FAULTS,
+        "a witness": WITNESS_FAULTS,
+    }
+    faults = "\n".join(described(title, group) for title, group in groups.items())
     parser = argparse.ArgumentParser(description=__doc__, epilog=faults, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("raftkv", help="the program")
     parser.add_argument("rows", nargs="*", help="rows or patterns, such as 'hung/*' or 'pair/*' (default: all)")

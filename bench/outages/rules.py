@@ -2,7 +2,7 @@
 import math
 from dataclasses import dataclass
 
-from faults import FAULTS, Layer
+from faults import CLAIM_AFTER_S, FAULTS, Layer
 from record import Client, Place, Record, Strike
 
 PAUSE_S_MAX = 3.0
@@ -21,6 +21,7 @@ ALLOWANCES = {
     "frozen": Allowance(LONG_PAUSE_S_MAX, "a frozen leader yields only after the wait of a hand-over"),
     "lossy": Allowance(LONG_PAUSE_S_MAX, "a leader is not replaced for slow links, and TCP backs off after each loss"),
 }
+CUT_LINKS = {"cut-link", "cut-and-slow"}
 # A follower with one of these faults must not get the role, whatever its priority.
 BAR_FROM_LEADING = {"cut-link", "flapping", "slow-syncs", "hung-disk", "full-disk", "starved", "frozen"}
 
@@ -32,6 +33,8 @@ WITNESS_PAUSE_S_MAX = 0.5
 PAIR_ALLOWANCES = {
     "lossy": Allowance(LONG_PAUSE_S_MAX, "a member is not demoted for slow links, and TCP backs off after each loss"),
     "hung-disk": Allowance(5 + PAUSE_S_MAX, "a disk counts as hung after 5 s"),
+    "stalled": Allowance(8 + PAUSE_S_MAX, "a stall lasts from the second slow sync on, and is tolerated for 4 s"),
+    "power-cut": Allowance(CLAIM_AFTER_S + PAUSE_S_MAX, "the survivor waits for `witness-claim-after`"),
     "full-disk": Allowance(math.inf, "a full disk is no reason to go on alone"),
 }
 
@@ -49,7 +52,7 @@ def strikes_witness(strike: Strike) -> bool:
 
 def is_spared(record: Record, client: Client, strike: Strike) -> bool:
     """Whether the client has a member without the fault."""
-    if strike.step.fault == "cut-link":
+    if strike.step.fault in CUT_LINKS:
         # A cut link is the fault of neither of its ends, but only one member of a pair can go on.
         return not record.is_pair or client.member in (None, record.leaders_during(strike.began, strike.ended)[-1])
     return client.member != strike.target.victim or strikes_witness(strike)
@@ -74,7 +77,7 @@ def pause_s_max(record: Record, strike: Strike, client: Client) -> float:
         return granted.pause_s_max
     if record.is_pair:
         return pause_s_max_of_pair(strike, client)
-    if fault == "cut-link" and client.member in (strike.target.victim, strike.target.neighbour):
+    if fault in CUT_LINKS and client.member in (strike.target.victim, strike.target.neighbour):
         return LONG_PAUSE_S_MAX
     return PAUSE_S_MAX
 
