@@ -227,6 +227,22 @@ tests:
       - expr: count by (job) (ALERTS{alertname="RaftkvWitnessUnusable", alertstate="firing"})
         eval_time: 10m
         exp_samples: [{labels: '{job="raftkv-faulty"}', value: 1}]
+  # Only the faulty cluster keeps two voters without a witness.
+  - interval: 1m
+    input_series:
+      - {series: 'raftkv_voters{job="raftkv-healthy"}', values: 2+0x10}
+      - {series: 'raftkv_is_leader{job="raftkv-healthy"}', values: 1+0x10}
+      - {series: 'raftkv_is_pair_member{job="raftkv-healthy"}', values: 1+0x10}
+      - {series: 'raftkv_voters{job="raftkv-growing"}', values: 1 1 2+0x8}
+      - {series: 'raftkv_is_leader{job="raftkv-growing"}', values: 1+0x10}
+      - {series: 'raftkv_is_pair_member{job="raftkv-growing"}', values: 0+0x10}
+      - {series: 'raftkv_voters{job="raftkv-faulty"}', values: 2+0x10}
+      - {series: 'raftkv_is_leader{job="raftkv-faulty"}', values: 1+0x10}
+      - {series: 'raftkv_is_pair_member{job="raftkv-faulty"}', values: 0+0x10}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="RaftkvNoWitness", alertstate="firing"})
+        eval_time: 10m
+        exp_samples: [{labels: '{job="raftkv-faulty"}', value: 1}]
   # Only the follower of the faulty pair cannot take over.
   - interval: 1m
     input_series:

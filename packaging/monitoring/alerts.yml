@@ -55,6 +55,14 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot use the witness of {{ $labels.job }}, so it could not take over."
           description: "`raftkv status` gives the store's answer. Repair the node's key or the store, or run `raftkv witness set` for another."
+      - alert: RaftkvNoWitness
+        # The delay lets a cluster pass through two voters on its way to three.
+        expr: count by (job) (raftkv_voters == 2 and raftkv_is_leader == 1 and raftkv_is_pair_member == 0)
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }} has two voters and no witness, so it will stop accepting writes if either fails."
+          description: "Add a third voter, or name a bucket in the setting `witness`. If that is set, `raftkv status` says what fails."
       - alert: RaftkvNodeNotReady
         expr: raftkv_ready == 0
         for: 1m
@@ -141,7 +149,7 @@ groups:
           description: "`raftkv status` names the nodes. Install one revoked.crl with all revocations on every node."
       - alert: RaftkvProblem
         # This covers the problems of `raftkv status` that no other rule sees in every case. An unready node has its own alert.
-        expr: raftkv_problem{kind=~"refused|replacement|catching_up|paused|state_full|certificate|unsafe_settings"} == 1 unless on (job, instance) raftkv_ready == 0
+        expr: raftkv_problem{kind=~"refused|replacement|catching_up|paused|state_full|certificate|unsafe_settings|witness_not_set"} == 1 unless on (job, instance) raftkv_ready == 0
         for: 5m
         labels: {severity: warning}
         annotations:

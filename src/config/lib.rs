@@ -39,6 +39,7 @@ pub use notation::{Millis, Peers, Size};
 use notation::{conflict, unquoted};
 use protocol::NodeId;
 use protocol::format::Member;
+use protocol::pair::Witness;
 use protocol::suitability::DEFAULT_PRIORITY;
 
 pub use commands::{ConfigCommand, run};
@@ -47,7 +48,7 @@ pub use identity::{Identity, IdentityArgs, identity};
 pub use logging::LogSinks;
 pub use own_node::OwnNode;
 pub use planned::{MemberArgs, PlannedMember, PlannedNode, node_limits};
-use raftkv::runtime::{Config, EtcdMember, InstanceRole, ReadsBy, RequestConfig, WitnessAccess};
+use raftkv::runtime::{Config, EtcdMember, InstanceRole, ReadsBy, RequestConfig, WitnessAccess, locate_witness};
 pub use settings::Settings;
 use source::MergedSettings;
 pub use source::{Origin, ServeArgs};
@@ -292,6 +293,7 @@ fn check(typed: &MergedSettings) -> Result<Config, ConfigError> {
             .map(|rate| bounded(typed, "snapshot-bytes-per-second", rate, rate.0).map(|Size(bytes)| bytes))
             .transpose()?,
         name: settings.name.as_ref().map(|name| typed.text("name", name).to_owned()).unwrap_or_default(),
+        witness: witness(typed, &mut warnings)?,
         witness_access: witness_access(typed, id, &mut warnings)?,
         logging: logging::options(typed, id, &mut warnings)?,
         members,
@@ -373,10 +375,11 @@ fn members(id: NodeId, typed: &MergedSettings, warnings: &mut Vec<String>) -> Re
         warnings.push(format!("{} lists only this node: it forms a single-node cluster", typed.name("peers")));
     }
     // A deployer of etcd lists the members of the day on which it added this one.
-    if members.len() % 2 == 0 && typed.etcd.is_none() {
+    let is_pair = members.len() == 2 && settings.witness.is_some();
+    if members.len() % 2 == 0 && typed.etcd.is_none() && !is_pair {
         warnings.push(match members.len() {
-            // The settings do not show whether the cluster has a witness.
-            2 => "2 members tolerate a failure only with a witness (`raftkv witness set`); 3 are safer".to_owned(),
+            // A command may have given the cluster a witness.
+            2 => "2 members tolerate a failure only with a witness (the setting `witness`); 3 are safer".to_owned(),
             even => format!("{even} members tolerate no more failures than {}; use an odd number", even - 1),
         });
     }
@@ -456,6 +459,25 @@ fn timeouts(typed: &MergedSettings, warnings: &mut Vec<String>) -> Result<(Span,
         ));
     }
     Ok((Span::millis(election.0), Span::millis(heartbeat.0)))
+}
+
+/// Returns the witness that the settings name. This sends no request.
+fn witness(typed: &MergedSettings, warnings: &mut Vec<String>) -> Result<Option<Witness>, ConfigError> {
+    let settings = &typed.settings;
+    let endpoint = settings.witness_endpoint.as_deref().map(|text| typed.text("witness-endpoint", text));
+    let region = settings.witness_region.as_deref().map(|text| typed.text("witness-region", text));
+    let Some(location) = &settings.witness else {
+        for (key, value) in [("witness-endpoint", endpoint), ("witness-region", region)] {
+            if value.is_some() {
+                warnings.push(format!("{} has no effect without the setting `witness`", typed.name(key)));
+            }
+        }
+        return Ok(None);
+    };
+    match locate_witness(typed.text("witness", location), endpoint, region) {
+        Ok(witness) => Ok(Some(witness)),
+        Err(error) => refuse(format!("{} cannot be used: {error}", typed.name("witness"))),
+    }
 }
 
 fn witness_access(

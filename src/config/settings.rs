@@ -124,7 +124,17 @@ settings! {
     /// A leader hands over to a fit voter with a higher number, from 0 to 100 [default: 50]
     #[arg(long, env = "RAFTKV_LEADER_PRIORITY", value_parser = reader::<u32>("leader-priority"), value_name = "N")]
     leader_priority: u32 = RELOADS.count(0_u32, 100, ""),
-    /// File with the key for the bucket of `raftkv witness set`, in the format of ~/.aws/credentials; it is read again every minute
+    /// Bucket through which two voters fail over; if the cluster has no witness and all voters name this one, the leader tests and sets it
+    /// [default: only by `raftkv witness set`]
+    #[arg(long, env = "RAFTKV_WITNESS", value_name = "s3://BUCKET/PREFIX")]
+    witness: String = RELOADS.example("s3://example/pair"),
+    /// URL of the store of `witness` [default: that of the AWS_ variables, else AWS]
+    #[arg(long, env = "RAFTKV_WITNESS_ENDPOINT", value_name = "URL")]
+    witness_endpoint: String = RELOADS.example("https://s3.example.com"),
+    /// Region of the bucket of `witness` [default: that of the AWS_ variables, else us-east-1]
+    #[arg(long, env = "RAFTKV_WITNESS_REGION", value_name = "NAME")]
+    witness_region: String = RELOADS.example("us-east-1"),
+    /// File with the key for the witness's bucket, in the format of ~/.aws/credentials; it is read again every minute
     /// [default: the AWS_ variables and files]
     #[arg(long, env = "RAFTKV_WITNESS_CREDENTIALS", value_name = "FILE")]
     witness_credentials: PathBuf = FIXED.example("/etc/raftkv/witness-credentials"),

@@ -468,6 +468,22 @@ fn a_reload_finds_a_changed_setting_and_whether_it_reloads() {
 }
 
 #[test]
+fn the_witness_is_checked_with_the_settings_and_reloads() {
+    let place = ["--witness=s3://b/p", "--witness-endpoint=http://127.0.0.1:1/", "--witness-region=r"];
+    let witness = three(&place).expect("valid").witness.expect("it is named");
+    assert_eq!(
+        [witness.endpoint, witness.region, witness.bucket, witness.prefix],
+        ["http://127.0.0.1:1", "r", "b", "p"]
+    );
+    assert_eq!(differences(&place[1..], &place), [("witness".to_owned(), true)]);
+
+    let error = three(&["--witness=b/p"]).expect_err("it lacks the scheme").to_string();
+    assert!(error.starts_with("--witness cannot be used: ") && error.contains("s3://BUCKET/PREFIX"), "{error}");
+    let warnings = three(&place[2..]).expect("valid").warnings;
+    assert!(warnings.contains(&"--witness-region has no effect without the setting `witness`".to_owned()));
+}
+
+#[test]
 fn a_default_that_is_written_out_is_no_change() {
     let defaults = template::descriptions().into_iter().filter_map(|setting| {
         // `none` describes an empty list, and is no value.

@@ -1,6 +1,7 @@
 //! The steps of `witness set`, `witness remove` and `witness claim`. None waits for the bucket, so the command polls.
 
 use std::collections::BTreeMap;
+use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
@@ -9,7 +10,8 @@ use crate::Missing;
 /// A step that one node carries out. Only the leader accepts the first four.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WitnessStep {
-    /// Completes a place by the node's own variables, and checks that the cluster could take it. Changes nothing.
+    /// Completes a place by the node's settings and variables, and checks that the cluster could take it. Changes
+    /// nothing.
     Locate { location: String, endpoint: Option<String>, region: Option<String> },
     /// Has every voter try the store, or report on the trial that it has begun.
     Try(WitnessPlace),
@@ -66,6 +68,8 @@ pub enum WitnessRefusal {
     LevelHeld,
     /// The configuration would not fit the header of a snapshot.
     TooLarge,
+    /// The change contradicts a voter's setting `witness`.
+    Setting,
     /// A voter has not passed the trial.
     NotTried,
     NoWitness,
@@ -90,6 +94,8 @@ pub struct NodeWitness {
     pub reaches_witness: bool,
     /// The node could go on alone if the other voter failed now.
     pub can_take_over: bool,
+    /// The node's setting `witness`, with the id 0. Version 0.9.0 has none.
+    pub setting: Option<WitnessPlace>,
     /// Present if the query has named a trial.
     pub trial: Option<Trial>,
 }
@@ -129,7 +135,19 @@ impl WitnessPlace {
     }
 }
 
+impl fmt::Display for WitnessPlace {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} at {}", self.location(), self.endpoint)
+    }
+}
+
 impl WitnessReport {
+    /// A voter whose setting names another witness than `intended`, and that setting. `None` intends no witness.
+    pub fn contradicted_setting(&self, intended: Option<&WitnessPlace>) -> Option<(u32, &WitnessPlace)> {
+        let mut settings = self.nodes.iter().filter_map(|(node, state)| Some((*node, state.setting.as_ref()?)));
+        settings.find(|(_, setting)| !intended.is_some_and(|place| place.is_at(setting)))
+    }
+
     /// A voter whose trial has failed, and the reason.
     pub fn failure(&self) -> Option<(u32, String)> {
         self.nodes.iter().find_map(|(node, state)| Some((*node, state.trial.as_ref()?.result.clone()?.err()?)))

@@ -123,6 +123,7 @@ pub fn judge(nodes: &[Node]) -> Vec<Finding> {
         findings.push(Finding::new(Kind::NotFormed, "the cluster is not formed yet"));
     }
     findings.extend(pair::unconfirmed(nodes, &findings));
+    findings.extend(pair::missing_witness(nodes, &findings));
     findings.extend(settings(&statuses).into_iter().chain(flagged(&statuses)));
     findings.extend(crate::revocations::differences(&statuses));
     findings.extend(stale_archives(nodes, &statuses));
@@ -203,6 +204,7 @@ fn is_explained(own: &Finding, status: &NodeStatus, nodes: &[Node], known: &[Fin
         _ if has(Kind::MajorityLost) && advice == Some(Advice::ReplaceMember) => true,
         // The advice of a pair's member is either listed already, or wrong because the other member leads.
         Kind::NoLeader => has(Kind::NoLeader) || pair::is_wait(own),
+        Kind::WitnessNotSet => status.role != Role::Leader && pair::does_leader_lack_witness(nodes),
         Kind::NotConnected => {
             let others = status.members.iter().filter(|member| member.id != status.id);
             let missing = Vec::from_iter(others.filter(|member| !member.connected));

@@ -66,6 +66,8 @@ kinds! {
     WitnessUnusable = "witness_unusable";
     /// A member of a pair could not go on alone for another reason, or has not checked that yet.
     NoFailover = "no_failover";
+    /// The cluster lacks the witness that a node's setting names.
+    WitnessNotSet = "witness_not_set";
     /// A node is stopping.
     Stopping = "stopping";
     /// Client requests are paused: too many bytes are uncommitted, the queue of writes to forward is full, or many writes wait for memory.
@@ -86,6 +88,10 @@ kinds! {
     Other = "other";
     /// Acknowledged writes may have been lost, and the operator has not dismissed that yet.
     PastLoss = "past_loss";
+    /// Two voters have no witness, and so tolerate no failure.
+    NoWitness = "no_witness";
+    /// The cluster has another witness than a node's setting names.
+    WitnessDiffers = "witness_differs";
     /// A member does not refuse the same certificates as the others, or is too old to say.
     RevocationsDiffer = "revocations_differ";
     /// A node has logged that one of its protections is not in full force.
@@ -132,6 +138,8 @@ impl Kind {
         matches!(
             self,
             PastLoss
+                | NoWitness
+                | WitnessDiffers
                 | RevocationsDiffer
                 | Weakened
                 | ClientsRefused
@@ -171,6 +179,7 @@ impl Kind {
                 | Unreachable
                 | PeersDiffer
                 | Other
+                | NoWitness
                 | RevocationsDiffer
                 | SettingDiffers
                 | RestartNeeded
@@ -189,6 +198,7 @@ impl Kind {
                 "repair the key or the store, as its server log says, or choose another with `raftkv witness set`"
             }
             Kind::NoFailover => "that passes by itself while both nodes work; if it lasts, repeat `raftkv witness set`",
+            Kind::NoWitness => "add a third voter, or name a bucket in the setting `witness`",
             Kind::Down => "start each node, or check its server log",
             Kind::Stalled => "check its disk and its free space, and stop no other node meanwhile",
             Kind::NotConnected => "check the network and the peer addresses",
@@ -216,6 +226,7 @@ impl Kind {
         match self {
             Kind::StateFull => Some("raise the limit: state-bytes-max if it is set, else the memory of all nodes"),
             Kind::NoFailover => Some("the pair fails over again once the freeze has ended"),
+            Kind::NoWitness => Some("name a bucket in the setting `witness`"),
             Kind::OpenToEveryone => Some("unless the whole network is trusted, require TLS"),
             _ => None,
         }

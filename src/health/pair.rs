@@ -29,6 +29,9 @@ pub struct PairStatus {
     /// The witness as a user writes it. This is untrusted text.
     pub location: String,
     pub voters: usize,
+    /// A sole voter with a learner needs the witness at its start (C-388).
+    #[serde(skip)]
+    pub has_learner: bool,
     /// Either of two voters could go on without the other.
     pub fails_over: bool,
 }
@@ -61,12 +64,11 @@ impl Side {
 impl PairStatus {
     /// Returns `None` unless the leader, or else the node with the newest log, knows a witness.
     pub fn of(nodes: &[Node]) -> Option<PairStatus> {
-        let members = nodes.iter().filter(|node| node.has_cluster()).filter_map(|node| node.status.as_ref());
-        let newest = members.max_by_key(|status| (status.role == Role::Leader, status.term, status.durable_index))?;
+        let newest = best_informed(nodes)?;
         let location = Side::of(newest)?.location;
         let voters = voters_of(newest).len();
         let fails_over = voters == 2 && Voters::listed_by(newest, nodes).failures_tolerated() == Some(1);
-        Some(PairStatus { location, voters, fails_over })
+        Some(PairStatus { location, voters, has_learner: newest.members.len() > voters, fails_over })
     }
 
     /// The line for a report about the cluster. The findings say why a pair does not fail over.
@@ -74,6 +76,9 @@ impl PairStatus {
         let state = match self.voters {
             _ if self.fails_over => "both nodes reach it; 1 further failure is tolerated".to_owned(),
             2 => "the pair does not fail over now".to_owned(),
+            1 if self.has_learner => {
+                "the only voter needs it to restart alone; no further failure is tolerated".to_owned()
+            }
             1 => "not used while the cluster has one voter".to_owned(),
             count => format!("not used while the cluster has {count} voters"),
         };
@@ -86,6 +91,31 @@ impl Finding {
     pub fn is_of_pair(&self) -> bool {
         matches!(self.kind, Kind::Alone | Kind::WitnessUnusable | Kind::NoFailover) || is_wait(self)
     }
+}
+
+/// The leader, or else the member with the newest log.
+fn best_informed(nodes: &[Node]) -> Option<&NodeStatus> {
+    let members = nodes.iter().filter(|node| node.has_cluster()).filter_map(|node| node.status.as_ref());
+    members.max_by_key(|status| (status.role == Role::Leader, status.term, status.durable_index))
+}
+
+/// Warns of two voters without a witness, unless a node has a setting for one and so reports a problem. The remedies
+/// need a leader.
+pub(crate) fn missing_witness(nodes: &[Node], known: &[Finding]) -> Option<Finding> {
+    let newest = best_informed(nodes)?;
+    let has_leader = newest.role == Role::Leader || newest.leader.is_some();
+    let lacks_witness = voters_of(newest).len() == 2 && Side::of(newest).is_none();
+    let is_reported = known.iter().any(|finding| finding.kind == Kind::WitnessNotSet);
+    if !has_leader || !lacks_witness || is_reported {
+        return None;
+    }
+    Some(Finding::new(Kind::NoWitness, "two voters without a witness tolerate no failure"))
+}
+
+/// Whether the leader says why the witness of its setting is not set. A follower can only guess that.
+pub(crate) fn does_leader_lack_witness(nodes: &[Node]) -> bool {
+    let leaders = nodes.iter().filter_map(|node| node.status.as_ref()).filter(|status| status.role == Role::Leader);
+    leaders.flat_map(Finding::reported).any(|finding| finding.kind == Kind::WitnessNotSet)
 }
 
 /// Whether a finding is a member's explanation of why it does not go on alone. It replaces the general advice about a
@@ -116,7 +146,7 @@ mod tests {
     use protocol::{ClusterId, NodeId};
 
     use super::*;
-    use crate::{impaired_counter, judge, summarise};
+    use crate::{impaired_counter, judge, learner_counter, summarise};
 
     fn node(id: u32, role: Role, takeover_epoch: Option<u64>) -> Node {
         let member = |id| MemberStatus { id: NodeId(id), connected: true, ..MemberStatus::default() };
@@ -147,6 +177,32 @@ mod tests {
         assert_eq!(judged(|status| status.counters.clear(), Some(4)), (false, false));
         assert_eq!(judged(|status| status.counters.push((impaired_counter(1), 1)), Some(4)), (false, false));
         assert_eq!(judged(|status| status.members[0].connected = false, Some(4)), (false, false));
+    }
+
+    #[test]
+    fn two_voters_without_a_witness_have_a_warning_or_else_the_best_reason_for_the_problem_c175() {
+        let found = |reasons: [Option<&str>; 2]| {
+            let mut nodes = [node(0, Role::Leader, None), node(1, Role::Follower, None)];
+            for (node, reason) in nodes.iter_mut().zip(reasons) {
+                status(node).counters.clear();
+                let findings = reason.map(|text| Finding::new(Kind::WitnessNotSet, text));
+                Finding::report(Vec::from_iter(findings), status(node));
+            }
+            Vec::from_iter(judge(&nodes).into_iter().map(|finding| (finding.kind, finding.nodes)))
+        };
+        assert_eq!(found([None, None]), [(Kind::NoWitness, vec![])]);
+        assert_eq!(found([Some("the store fails"), Some("ask the leader")]), [(Kind::WitnessNotSet, vec![0])]);
+        assert_eq!(found([None, Some("ask the leader")]), [(Kind::WitnessNotSet, vec![1])]);
+    }
+
+    #[test]
+    fn the_witness_of_a_node_that_is_alone_is_not_called_unused_c388() {
+        let mut leader = node(0, Role::Leader, None);
+        status(&mut leader).counters.push((learner_counter(1), 1));
+        let line = |leader: &Node| PairStatus::of(std::slice::from_ref(leader)).expect("a witness").line();
+        assert!(line(&leader).contains("needs it to restart alone"));
+        status(&mut leader).members.pop();
+        assert!(line(&leader).contains("not used"));
     }
 
     #[test]

@@ -20,6 +20,7 @@ const ALERTED: &[(Kind, &[&str])] = &[
     (Kind::LostTimeAlone, &["RaftkvPastLoss"]),
     (Kind::WitnessUnusable, &["RaftkvWitnessUnusable", "RaftkvNoFailureTolerated"]),
     (Kind::NoFailover, &["RaftkvNoFailureTolerated"]),
+    (Kind::WitnessNotSet, &["RaftkvNoWitness", "RaftkvProblem"]),
     (Kind::Down, &["RaftkvNodeDown", "RaftkvMemberMissing"]),
     // A node that hangs does not answer Prometheus either. Any other cause lies on the way from the client.
     (Kind::Unreachable, &["RaftkvNodeDown"]),

@@ -3,8 +3,11 @@
 
 use std::process::Command;
 
+use support::bucket::FakeStore;
+
 use crate::harness::load::Load;
-use crate::harness::{Cluster, LONG, Setup, raftkv, releases, wait_until};
+use crate::harness::{Cluster, LONG, Setup, raftkv, releases, text, wait_until};
+use crate::pair::{BUCKET, LOCATION, Pair};
 
 #[test]
 #[ignore = "needs the last release: `.ci/upgrade` runs it"]
@@ -16,6 +19,27 @@ fn a_cluster_at_level_0_rolls_under_load_and_hold() {
 #[ignore = "needs the last release: `.ci/upgrade` runs it"]
 fn a_cluster_at_level_3_rolls_under_load() {
     roll(3, "auto");
+}
+
+/// The older member has no setting `witness`, so only a command gives such a pair its witness.
+#[test]
+#[ignore = "needs the last release: `.ci/upgrade` runs it"]
+fn a_pair_with_a_member_of_the_last_release_serves_and_gets_its_witness_by_the_command() {
+    let mut pair = Pair::prepare("upgrade-pair", 2, &[], FakeStore::start(BUCKET));
+    let endpoint = pair.store.endpoint();
+    start(&mut pair, 0, &releases::last_program());
+    pair.start_node_with(1, &["--witness", LOCATION, "--witness-endpoint", &endpoint, "--witness-region=us-east-1"]);
+    for (leader, reason) in [("0", "only if it has the same setting"), ("1", "node 0 does not have the same setting")] {
+        pair.retry(LONG, &["member", "lead", leader]);
+        wait_until(LONG, reason, || text(&pair.cli(&["status", "-o", "json"]).stdout).contains(reason));
+        pair.succeed("update key value");
+    }
+    assert_eq!(pair.store.requests(), 0);
+
+    let mut pair = pair.with_witness();
+    wait_until(LONG, "no problem is left", || pair.cli(&["status"]).status.success());
+    pair.kill(1);
+    pair.retry(LONG, &["update", "alone", "value"]);
 }
 
 fn roll(level: u32, mode: &str) {

@@ -129,7 +129,7 @@ impl fmt::Display for RestoredNode {
             self.cluster.0 >> 48
         )?;
         if self.drops_witness {
-            write!(f, ". It has no witness until you run `raftkv witness set`")?;
+            write!(f, ". It has no witness until the setting `witness` or `raftkv witness set` gives it one")?;
         }
         match self.origin {
             Origin::Survivor(LogTail { entries, .. }) => write!(

@@ -74,7 +74,7 @@ pub use front::etcd::API_VERSION as ETCD_VERSION;
 use log::{info, warn};
 use protocol::reply::NodeStatus;
 pub use s3::InstanceRole;
-pub use s3::witness::Access as WitnessAccess;
+pub use s3::witness::{Access as WitnessAccess, locate as locate_witness};
 use storage::snapshot::Taker;
 
 pub use self::witness::close_epochs;

@@ -412,14 +412,16 @@ impl RaftLoop {
         self.note_configuration(seen);
     }
 
-    fn note_configuration(&self, seen: &mut Seen) {
+    fn note_configuration(&mut self, seen: &mut Seen) {
         let Some(after) = self.replica.raft().map(Raft::configuration) else { return };
-        self.links.witness.checks.follow(after, self.process.config.id);
+        let own = self.process.config.id;
+        self.links.witness.checks.follow(after, own);
+        if let Some(record) = self.process.time_alone.follow(after, own) {
+            self.links.jobs.batch().push(Job::StoreAlone(record));
+        }
         if let Some(before) = seen.configuration.replace(after.clone()) {
             self.process.events.add_member_changes(&before, after);
-            if before.pairing.witness != after.pairing.witness {
-                info!("{}", super::witness::describe(after.pairing.witness.as_ref()));
-            }
+            super::witness::announce_change(&self.process, &before, after);
         }
     }
 

@@ -39,7 +39,10 @@ fn status_reports_a_member_that_does_not_answer_at_its_updated_peer_url_c134() {
     gateway.call("cluster/member/update", json!({ "ID": member["ID"], "peerURLs": [format!("http://{dead}")] }));
     wait_for_status(&deployed, &format!("node 1 is connected, but does not answer at its peer address, {dead}"));
     gateway.call("cluster/member/update", json!({ "ID": member["ID"], "peerURLs": member["peerURLs"] }));
-    wait_for_status(&deployed, "all is well");
+    wait_until(LONG, "only the warning about two voters is left", || {
+        let text = wait_for_status(&deployed, "two voters without a witness");
+        text.starts_with("two voters") && !text.contains("peer address")
+    });
 }
 
 #[test]

@@ -118,3 +118,14 @@ fn a_forced_member_closes_the_witness_and_has_none_afterwards_c137() {
     let configuration = state.configuration.expect("the level is recorded");
     assert!(configuration.level < WITNESS_LEVEL && configuration.pairing == Default::default(), "{configuration:?}");
 }
+
+#[test]
+#[ignore = "it waits for seconds: `.ci/release system` runs it"]
+fn variables_give_the_members_a_witness_without_a_command() {
+    let store = FakeStore::start(BUCKET);
+    let mut deployed = Deployed::prepare("etcd-pair-setting", 2);
+    std::fs::write(deployed.path("key"), credentials("test")).expect("a file for the key");
+    let place = format!("RAFTKV_WITNESS={LOCATION} RAFTKV_WITNESS_ENDPOINT={}", store.endpoint());
+    deployed.start_plain(&format!("{place} RAFTKV_WITNESS_REGION=here RAFTKV_WITNESS_CREDENTIALS=key"));
+    wait_until(LONG, "the pair fails over", || fails_over(&deployed.cluster.ports.etcd(0)));
+}

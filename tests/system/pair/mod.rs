@@ -6,6 +6,7 @@ mod copies;
 mod failover;
 mod recovery;
 mod reports;
+mod setting;
 mod stops;
 
 use std::ops::{Deref, DerefMut};

@@ -64,7 +64,7 @@ fn a_backup_shows_its_witness_and_restores_without_it_and_its_level_c42() {
     assert!(shown.contains(&format!("witness      {LOCATION} at {}", pair.store.endpoint())), "{shown}");
     pair.ok(&["snapshot", "convert", "--to", "etcd", &file, &of_etcd]);
     let said = pair.ok(&["snapshot", "restore", &file, "--data", &drill, "--id", "0"]);
-    assert!(said.contains("It has no witness until you run `raftkv witness set`"), "{said}");
+    assert!(said.contains("It has no witness until the setting `witness` or"), "{said}");
 
     cut_power(&mut pair);
     restore_without_witness(&mut pair, &file);

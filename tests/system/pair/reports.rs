@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::process::Command;
+use std::time::Instant;
 
 use serde_json::{Value, json};
 use support::bucket::Mode;
@@ -47,6 +48,15 @@ fn overview(pair: &Pair, node: usize) -> Value {
     report.parse().expect("it is JSON")
 }
 
+/// Waits until the dashboard has this event of the node.
+pub(super) fn wait_for_event(pair: &Pair, node: usize, words: &str) {
+    wait_until(LONG, words, || {
+        let report = pair.client(LONG).diagnostics(&pair.ports.client(node), "overview?seconds=900").expect("a report");
+        let overview: Value = report.parse().expect("it is JSON");
+        overview["nodes"][node]["details"]["events"].to_string().contains(words)
+    });
+}
+
 /// Kills both nodes, so that neither claims in the moment between the two kills.
 pub(super) fn lose_power(pair: &mut Pair) {
     pair.store.set_mode(Mode::Denies);
@@ -58,7 +68,11 @@ pub(super) fn lose_power(pair: &mut Pair) {
 fn every_report_counts_the_witness_of_a_healthy_pair_c175() {
     let pair = Pair::without_witness("pair-well", 2, &[]);
     assert!(run(&pair, "doctor").1.contains("give these two a witness with `raftkv witness set`"));
-    assert!(!run(&pair, "status -o json").1.contains("\"witness"));
+    assert!(pair.json(&["status"]).get("witness").is_none());
+    wait_until(LONG, "two voters are warned of", || {
+        let (code, said) = run(&pair, "status");
+        code == Some(0) && said.starts_with("two voters without a witness tolerate no failure")
+    });
     assert_eq!(metric(&pair, 0, "is_pair_member"), "0");
 
     let pair = pair.with_witness();
@@ -97,8 +111,11 @@ fn a_witness_that_only_the_follower_cannot_use_is_a_problem_until_its_key_is_rep
     assert_eq!(metric(&pair, follower, "failures_tolerated"), "0");
     assert_eq!(metric(&pair, follower, "problem{kind=\"witness_unusable\"}"), "1");
 
+    wait_for_event(&pair, follower, &format!("node {follower} cannot use the witness (403 AccessDenied)"));
+
     pair.give_key(follower, "test-renewed");
     wait_until_well(&pair);
+    wait_for_event(&pair, follower, &format!("node {follower} can use the witness again"));
 }
 
 #[test]
@@ -109,7 +126,8 @@ fn running_alone_is_a_problem_and_the_other_is_not_ready_before_it_has_its_vote_
     for _ in 0..2 {
         pair.kill(1);
         let said = wait_for_problem(&pair, "new writes are on one disk until node 1 has caught up");
-        assert!(said.starts_with("node 0 has been alone for "), "{said}");
+        assert!(said.starts_with("node 0 has been alone for ") && !said.contains("not used"), "{said}");
+        wait_for_event(&pair, 0, "node 0 went on alone");
         assert_eq!(metric(&pair, 0, "problem{kind=\"alone\"}"), "1");
         assert_eq!([metric(&pair, 0, "ready"), metric(&pair, 0, "failures_tolerated")], ["1", "0"]);
 
@@ -120,7 +138,29 @@ fn running_alone_is_a_problem_and_the_other_is_not_ready_before_it_has_its_vote_
         wait_until(LONG, "node 1 is ready", || ports.iter().any(is_ready));
         assert_eq!(metric(&pair, 0, "voters"), "2");
         wait_until_well(&pair);
+        wait_for_event(&pair, 0, "node 0 is no longer alone");
     }
+}
+
+#[test]
+#[ignore = "it waits for seconds: `.ci/release system` runs it"]
+fn a_time_alone_goes_on_across_a_restart_and_the_next_one_begins_anew() {
+    let seconds_alone = |pair: &Pair| -> u64 {
+        let said = wait_for_problem(pair, "node 0 has been alone for ");
+        let (_, rest) = said.split_once("alone for ").expect("it is there");
+        rest.split_once(" s:").expect("seconds").0.parse().expect("a number")
+    };
+    let mut pair = Pair::start("pair-alone-for");
+    pair.kill(1);
+    wait_until(LONG, "some seconds have passed", || seconds_alone(&pair) >= 5);
+    pair.restart(0);
+    assert!(seconds_alone(&pair) >= 5);
+
+    pair.start_node(1);
+    wait_until_well(&pair);
+    let killed = Instant::now();
+    pair.kill(1);
+    assert!(seconds_alone(&pair) <= killed.elapsed().as_secs());
 }
 
 #[test]

@@ -193,15 +193,17 @@ impl Machine {
         fs::read_to_string(self.path("log")).expect("the node was started")
     }
 
-    /// The findings of `status` with their remedies, but for the one that all nodes without TLS and users have. Returns
-    /// `None` if no node answers.
+    /// The findings of `status` with their remedies, but for those that these machines cannot avoid. Returns `None` if
+    /// no node answers.
     pub fn findings(&self) -> Option<Vec<String>> {
         let output = self.shell("raftkv status -o json").output().expect("the shell runs");
         let status: Value = serde_json::from_slice(&output.stdout).ok()?;
-        // These machines have neither users nor TLS.
+        // These machines have no users, no TLS and no bucket.
         let is_expected = |finding: &Value| {
             let lacks_tls = finding["text"].as_str().is_some_and(|text| text.contains("other machines, without TLS"));
-            finding["kind"] == "open_to_everyone" || finding["kind"] == "weakened" && lacks_tls
+            finding["kind"] == "open_to_everyone"
+                || finding["kind"] == "no_witness"
+                || finding["kind"] == "weakened" && lacks_tls
         };
         let findings = status["findings"].as_array()?.iter().filter(|finding| !is_expected(finding));
         let sentences = |finding: &Value| {

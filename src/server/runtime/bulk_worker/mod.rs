@@ -38,6 +38,7 @@ use crate::runtime::connections::revoked::Revoked;
 use crate::runtime::lifecycle::stop;
 use crate::runtime::plumbing::threads::{ThreadHandle, spawn};
 use crate::runtime::shared::process::Process;
+use crate::runtime::shared::time_alone::AloneRecord;
 use crate::{limits, system};
 use disk_space::SpaceMonitor;
 pub(super) use fetching::Fetch;
@@ -63,6 +64,8 @@ pub(super) enum Job {
     Remember(Vec<Seen>),
     /// Store the record by which the next process measures an outage (C-366).
     StoreClock(ClockRecord),
+    /// Store since when this member of a pair has been alone.
+    StoreAlone(AloneRecord),
     /// Store the record of a node under etcd's flags (C-134).
     Enrol(Enrolment),
     /// Remove the damaged files that were set aside, now that this node is a voter again (C-34).
@@ -229,6 +232,10 @@ impl BulkWorker {
                     Job::StoreClock(record) => {
                         let written = clock_record::write(&self.process.disk, &self.process.config.data, record);
                         written.unwrap_or_else(|error| log::warn!("keys may expire late after a restart: {error}"));
+                    }
+                    Job::StoreAlone(record) => {
+                        let written = record.write(&self.process.disk, &self.process.config.data);
+                        written.unwrap_or_else(|error| log::warn!("a restart will reset the time alone: {error}"));
                     }
                     Job::Enrol(record) => self.unstored = Some(record),
                     Job::Forget => self.process.directory().forget_damaged(),

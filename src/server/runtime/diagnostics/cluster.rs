@@ -7,8 +7,8 @@ use std::time::Duration;
 use base::account::Charge;
 use base::metrics::Measure;
 use diagnostics::{
-    Clients, DoctorFacts, Freeze, FromJson, Machine, Missing, NodeDetails, NodeOverview, Ordered, Overview,
-    PeerDistance, Problem, Query, SlowRequests, Statuses, Text, ToJson, Top, judge_outages,
+    Clients, DoctorFacts, Freeze, FromJson, Machine, Missing, NodeDetails, NodeOverview, NodeWitness, Ordered,
+    Overview, PeerDistance, Problem, Query, SlowRequests, Statuses, Text, ToJson, Top, WitnessPlace, judge_outages,
 };
 use engine::replica::{Replica, Retention};
 use engine::service::{Caller, Refusal};
@@ -62,6 +62,13 @@ impl Survey {
         self.charges.clear();
         self.reader.release_users();
         reported
+    }
+
+    /// Gathers the members' uses of the witness outside a report, so that no charge needs to last.
+    pub(super) fn ask_about_witness(&mut self, trial: Option<WitnessPlace>) -> Gathered<NodeWitness> {
+        let gathered = self.gather(&Query::NodeWitness { trial });
+        self.charges.clear();
+        gathered
     }
 
     fn build(&mut self, query: &Query, caller: Caller) -> Reported {

@@ -5,6 +5,8 @@
 //!             --> survey    builds reports about the cluster --> ask-n ==peer port==> answer-n, on each other node
 //! ```
 //!
+//! The survey thread also sets the witness of the setting `witness`, because that takes the answers of all voters.
+//!
 //! No other thread ever waits for these. They get the state of the io threads and the raft thread through [`Errands`].
 
 mod access;
@@ -18,6 +20,7 @@ mod peers;
 mod revisions;
 mod timeline;
 mod witness;
+mod witness_setter;
 
 use std::io;
 use std::sync::{Arc, Mutex};
@@ -34,10 +37,11 @@ use crate::runtime::reporter::Reporter;
 use crate::runtime::shared::events::Conditions;
 use crate::runtime::shared::process::Process;
 use crate::runtime::shared::queries::{Job, Reported};
-use crate::runtime::witness::WitnessThreads;
+use crate::runtime::witness::{WitnessThreads, announce_checks};
 use access::Asker;
 pub(super) use access::audit;
 pub(super) use peers::{answer, is_query};
+use witness_setter::WitnessSetter;
 
 /// The state that the threads of this module share, and their ways to the other threads.
 pub(super) struct Diagnostics {
@@ -81,8 +85,10 @@ fn run_inspect(diagnostics: &Diagnostics, reader: Reader) {
     let mut keys = keys::Keys::new(process.clone(), reader);
     let mut sampler = timeline::Sampler::new(process);
     let mut conditions = Conditions::default();
+    let mut does_witness_fail = false;
     loop {
         process.events.add_changes(&mut conditions, process.config.id, &process.published);
+        announce_checks(&diagnostics.witness, &mut does_witness_fail);
         let until_sample = sampler.sample_if_due(process, &diagnostics.timeline);
         if let Ok(Job { query, caller, report }) = process.queries.inspect.jobs.recv_timeout(until_sample) {
             let reported = Asker::new(process, caller.clone()).and_then(|asker| keys.report(&query, asker));
@@ -95,10 +101,14 @@ fn run_inspect(diagnostics: &Diagnostics, reader: Reader) {
 fn run_survey(diagnostics: &Arc<Diagnostics>, reader: Reader) {
     let process = &diagnostics.process;
     let mut survey = cluster::Survey::new(diagnostics.clone(), reader);
-    for Job { query, caller, report } in &process.queries.survey.jobs {
-        let reported = survey.report(&query, caller.clone());
-        audit(process, &query, caller, &reported);
-        report(reported);
+    let mut setter = WitnessSetter::new();
+    loop {
+        let next_turn = setter.turn_if_due(diagnostics, &mut |trial| survey.ask_about_witness(trial));
+        if let Ok(Job { query, caller, report }) = process.queries.survey.jobs.recv_deadline(next_turn) {
+            let reported = survey.report(&query, caller.clone());
+            audit(process, &query, caller, &reported);
+            report(reported);
+        }
     }
 }
 

@@ -10,7 +10,7 @@ use protocol::reply::Reason;
 
 use super::access::Asker;
 use super::{Diagnostics, thread_is_busy};
-use crate::runtime::witness::{Acquired, PairFacts, place_of};
+use crate::runtime::witness::{Acquired, PairFacts, configured_place, place_of};
 use crate::system;
 
 /// The voters' answers to [`Query::NodeWitness`](diagnostics::Query::NodeWitness) with this trial.
@@ -27,13 +27,17 @@ pub(super) fn carry_out(
     let process = &diagnostics.process;
     let mut report = WitnessReport::default();
     let audit = |action: String, result| asker.audit(process, action, result);
-    let naming = |verb, place: &WitnessPlace| format!("witness {verb} {} at {}", place.location(), place.endpoint);
+    let naming = |verb, place: &WitnessPlace| format!("witness {verb} {place}");
     report.refusal = match step {
         WitnessStep::Locate { location, endpoint, region } => {
-            let located = s3::witness::locate(location, endpoint.as_deref(), region.as_deref());
+            let setting = configured_place(process);
+            let endpoint = endpoint.as_deref().or(setting.as_ref().map(|place| place.endpoint.as_str()));
+            let region = region.as_deref().or(setting.as_ref().map(|place| place.region.as_str()));
+            let located = s3::witness::locate(location, endpoint, region);
             let witness = located.map_err(|error| Refusal::invalid(Reason::None, error.to_string()))?;
-            let id = system::random().unwrap_or_else(|_| system::wall_clock_ms());
-            report.located = Some(WitnessPlace { id, ..place_of(&witness) });
+            report.located = Some(with_new_id(place_of(&witness)));
+            // The voters' settings let the command refuse a contradiction before it tests the store.
+            ask_voters(diagnostics, &mut report, None, gather)?;
             change(diagnostics, move |replica| replica.may_set_witness(Some(witness)))?
         }
         WitnessStep::Try(_) | WitnessStep::Set(_) if process.published.leader() != Some(process.config.id) => {
@@ -53,15 +57,13 @@ pub(super) fn carry_out(
                 let witness = witness_at(place);
                 match step {
                     WitnessStep::Try(_) => None,
+                    _ if report.contradicted_setting(Some(place)).is_some() => Some(WitnessRefusal::Setting),
                     _ if !report.have_all_passed() => Some(WitnessRefusal::NotTried),
                     _ => change(diagnostics, move |replica| replica.set_witness(system::now(), Some(witness)))?,
                 }
             }
         },
-        WitnessStep::Remove if process.published.pair().0.pairing.witness.is_none() => {
-            change(diagnostics, |replica| replica.may_set_witness(None))?.or(Some(WitnessRefusal::NoWitness))
-        }
-        WitnessStep::Remove => change(diagnostics, |replica| replica.set_witness(system::now(), None))?,
+        WitnessStep::Remove => remove(diagnostics, &mut report, gather)?,
         WitnessStep::Claim => claim(diagnostics)?,
         // Without a leader, the other voter is likely to be silent, and waiting for it would slow the polling.
         WitnessStep::Look if process.published.leader().is_none() => None,
@@ -78,7 +80,29 @@ pub(super) fn carry_out(
     Ok(report)
 }
 
-fn ask_voters(
+fn remove(
+    diagnostics: &Diagnostics,
+    report: &mut WitnessReport,
+    gather: Gather<'_>,
+) -> Result<Option<WitnessRefusal>, Refusal> {
+    if let Some(refusal) = change(diagnostics, |replica| replica.may_set_witness(None))? {
+        return Ok(Some(refusal));
+    }
+    ask_voters(diagnostics, report, None, gather)?;
+    if report.contradicted_setting(None).is_some() {
+        return Ok(Some(WitnessRefusal::Setting));
+    }
+    if report.witness.is_none() {
+        return Ok(Some(WitnessRefusal::NoWitness));
+    }
+    change(diagnostics, |replica| replica.set_witness(system::now(), None))
+}
+
+pub(super) fn with_new_id(place: WitnessPlace) -> WitnessPlace {
+    WitnessPlace { id: system::random().unwrap_or_else(|_| system::wall_clock_ms()), ..place }
+}
+
+pub(super) fn ask_voters(
     diagnostics: &Diagnostics,
     report: &mut WitnessReport,
     trial: Option<&WitnessPlace>,
@@ -100,6 +124,7 @@ pub(super) fn of_node(diagnostics: &Diagnostics, trial: Option<&WitnessPlace>) -
     NodeWitness {
         reaches_witness: facts.as_ref().is_some_and(PairFacts::reaches_witness),
         can_take_over: facts.as_ref().is_some_and(PairFacts::can_take_over),
+        setting: configured_place(process),
         trial: trial.map(|place| diagnostics.witness.trial_progress(witness_at(place))),
     }
 }
@@ -111,7 +136,7 @@ fn on_replica<R: Send + 'static>(
     diagnostics.raft.run(errand).ok_or_else(thread_is_busy)
 }
 
-fn change(
+pub(super) fn change(
     diagnostics: &Diagnostics,
     call: impl FnOnce(&mut Replica) -> Result<(), NotChanged> + Send + 'static,
 ) -> Result<Option<WitnessRefusal>, Refusal> {
@@ -148,7 +173,7 @@ fn claim(diagnostics: &Diagnostics) -> Result<Option<WitnessRefusal>, Refusal> {
     })
 }
 
-fn describe(diagnostics: &Diagnostics, report: &mut WitnessReport) -> Result<(), Refusal> {
+pub(super) fn describe(diagnostics: &Diagnostics, report: &mut WitnessReport) -> Result<(), Refusal> {
     let process = &diagnostics.process;
     // One errand reads these, because the batch that appends a configuration also ends an intent or begins a term.
     let (configuration, leader, is_settled) = on_replica(diagnostics, |replica| {
@@ -166,7 +191,7 @@ fn describe(diagnostics: &Diagnostics, report: &mut WitnessReport) -> Result<(),
     Ok(())
 }
 
-fn witness_at(place: &WitnessPlace) -> Witness {
+pub(super) fn witness_at(place: &WitnessPlace) -> Witness {
     let WitnessPlace { endpoint, region, bucket, prefix, id } = place.clone();
     Witness { endpoint, region, bucket, prefix, id }
 }

@@ -16,7 +16,7 @@ use protocol::{EntryId, Index};
 use crate::background::Task;
 use crate::net::tls::FileError;
 use crate::runtime::shared::process::Process;
-use crate::runtime::witness::{PairFacts, WitnessThreads};
+use crate::runtime::witness::{PairFacts, WitnessThreads, setting_finding};
 
 pub(super) struct Reporter {
     pub(super) process: Arc<Process>,
@@ -98,7 +98,8 @@ impl Reporter {
         let process = &self.process;
         let as_kind = |kind| move |text: String| Finding::new(kind, text);
         let mut findings = process.published.findings(now);
-        findings.extend(self.pair(now).iter().flat_map(|pair| pair.findings(now)));
+        findings.extend(self.pair(now).iter().flat_map(PairFacts::findings));
+        findings.extend(setting_finding(&self.witness));
         findings.extend(self.stopping().into_iter().chain(process.freeze.finding()).chain(process.addresses.finding()));
         findings.extend(Task::ALL.into_iter().filter_map(|task| process.failure(task)).map(as_kind(Kind::TaskFailed)));
         findings.extend(

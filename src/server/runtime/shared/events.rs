@@ -1,5 +1,5 @@
-//! The recent events of a node: elections, membership changes, snapshots, stalls, a full store, and the outages of its
-//! peers.
+//! The recent events of a node: elections, membership changes, snapshots, stalls, a full store, the witness, times
+//! alone, and the outages of its peers.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};

@@ -7,6 +7,7 @@ use base::time::Time;
 use engine::replica::Replica;
 use engine::service::RequestLogs;
 use front::RateLimits;
+use protocol::pair::Witness;
 use protocol::suitability::DEFAULT_PRIORITY;
 
 use super::settings::{Config, RequestConfig};
@@ -106,6 +107,7 @@ impl Live {
             ("key_bytes_max", Some(state.loaded.key_bytes_max as u64)),
             ("value_bytes_max", Some(state.loaded.value_bytes_max as u64)),
             ("cluster_level", Some(state.loaded.is_level_held.into())),
+            ("witness", Some(state.loaded.witness.as_ref().map_or(0, digest_of))),
             ("tls_client_certs", client_certs),
             ("redis_flush_db0", started.redis.is_on().then_some(started.redis.may_flush_db0.into())),
         ];
@@ -143,4 +145,9 @@ impl Live {
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// A number by which the nodes' settings are compared.
+fn digest_of(Witness { endpoint, region, bucket, prefix, id: _ }: &Witness) -> u64 {
+    crc32c::crc32c(format!("{endpoint} {region} {bucket} {prefix}").as_bytes()).into()
 }

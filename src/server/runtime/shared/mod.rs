@@ -13,3 +13,4 @@ pub(super) mod past_losses;
 pub(super) mod process;
 pub(super) mod queries;
 pub(super) mod settings;
+pub(super) mod time_alone;

@@ -26,6 +26,7 @@ use super::log_rate::LogRate;
 use super::past_losses::PastLosses;
 use super::queries::Queries;
 use super::settings::Config;
+use super::time_alone::TimeAlone;
 use crate::background::{Background, Task};
 use crate::net::hosts::Hosts;
 use crate::net::port::Port;
@@ -71,6 +72,7 @@ pub(in crate::runtime) struct Process {
     /// Connection counts per client address. `None` if there is no per-address limit.
     hosts: Option<Hosts>,
     pub(in crate::runtime) past_losses: PastLosses,
+    pub(in crate::runtime) time_alone: TimeAlone,
     pub(in crate::runtime) freeze: StoredFreeze,
     pub(in crate::runtime) addresses: Addresses,
 }
@@ -114,6 +116,7 @@ impl Process {
             started,
             hosts: Hosts::bounded(config.clients_per_address),
             past_losses: PastLosses::read(&disk, &config.data),
+            time_alone: TimeAlone::read(&disk, &config.data, started),
             freeze: StoredFreeze::read(&disk, &config.data),
             addresses: Addresses::default(),
             files_max: files,

@@ -17,6 +17,7 @@ use engine::node::start_history::Starts;
 use engine::replica::{self, ReadsBy, Retention};
 use front::{etcd, redis};
 use protocol::format::{ClusterIdentity, Life, Member};
+use protocol::pair::Witness;
 use protocol::roster::Description;
 use protocol::{ClusterId, Incarnation, NodeId};
 use raft::Tuning;
@@ -59,6 +60,8 @@ pub struct Config {
     pub leader_priority: u8,
     /// How long after its start the member of a pair claims without having met the other one (C-383).
     pub claim_after: Option<Span>,
+    /// The witness that this node, as leader, sets if the cluster has none. Its id is 0.
+    pub witness: Option<Witness>,
     /// Where this node finds its credentials for a witness.
     pub witness_access: s3::witness::Access,
     /// How the leader confirms its leadership for linearizable reads (C-14).

@@ -10,6 +10,7 @@ use protocol::configuration::Configuration;
 use protocol::{Incarnation, NodeId};
 
 use super::{CheckResult, WitnessThreads, place_of};
+use crate::runtime::shared::time_alone::is_alone;
 
 /// The way out if both members run, and the latest directory of one cannot be put back (C-389).
 const RECOVER_BOTH: &str = "If that is lost, or if a clone of the pair has used the witness instead, stop both nodes, \
@@ -27,6 +28,7 @@ pub(in crate::runtime) struct PairFacts {
     connected: Vec<NodeId>,
     is_frozen: bool,
     is_short_copy: bool,
+    alone_for: Span,
 }
 
 /// The reason why a node could not go on alone if the other voter failed now.
@@ -67,6 +69,7 @@ impl PairFacts {
             connected: connected.map(|state| state.member.id).collect(),
             is_frozen: process.freeze.id().is_some(),
             is_short_copy: published.is_short_copy(),
+            alone_for: process.time_alone.span(now),
         })
     }
 
@@ -108,11 +111,11 @@ impl PairFacts {
         }
     }
 
-    pub(in crate::runtime) fn findings(&self, now: Time) -> Vec<Finding> {
+    pub(in crate::runtime) fn findings(&self) -> Vec<Finding> {
         let no_leader =
             |why| Finding::new(Kind::NoLeader, format!("no leader: {why}")).because(FindingCause::PairWaits);
         let wait = self.wait().map(no_leader);
-        [wait, self.alone(now), self.unusable(), self.no_failover()].into_iter().flatten().collect()
+        [wait, self.alone(), self.unusable(), self.no_failover()].into_iter().flatten().collect()
     }
 
     /// The other member of the pair, also while one of the two is demoted.
@@ -165,13 +168,12 @@ impl PairFacts {
         self.configuration.member(node).is_some_and(|member| member.incarnation == disk)
     }
 
-    fn alone(&self, now: Time) -> Option<Finding> {
+    fn alone(&self) -> Option<Finding> {
         let demoted = self.configuration.pairing.demoted?;
-        let is_alone = self.leader == Some(self.own) && self.configuration.voters.len() == 1;
-        if !is_alone {
+        if self.leader != Some(self.own) || !is_alone(&self.configuration, self.own) {
             return None;
         }
-        let span = rounded(now.since(self.condition.demoted_since.unwrap_or(now)));
+        let span = rounded(self.alone_for);
         let effect = format!("new writes are on one disk until node {demoted} has caught up");
         Some(Finding::new(Kind::Alone, format!("node {} has been alone for {span}: {effect}", self.own)))
     }
@@ -360,6 +362,7 @@ mod tests {
             connected: vec![NodeId(0), NodeId(1)],
             is_frozen: false,
             is_short_copy: false,
+            alone_for: Span::ZERO,
         }
     }
 
@@ -381,11 +384,11 @@ mod tests {
 
     #[test]
     fn each_obstacle_alone_is_one_problem_c175() {
-        assert!(healthy().can_take_over() && healthy().findings(Time(0)).is_empty());
+        assert!(healthy().can_take_over() && healthy().findings().is_empty());
         for (number, (fault, _)) in FAULTS.into_iter().enumerate() {
             let mut facts = healthy();
             fault(&mut facts);
-            let findings = facts.findings(Time(0));
+            let findings = facts.findings();
             assert!(!facts.can_take_over(), "{number}");
             assert!(matches!(&findings[..], [one] if one.text.ends_with(&loss_of(NodeId(1)))), "{findings:?}");
         }

@@ -4,12 +4,14 @@
 //! ```text
 //! witness         makes one attempt at each request of the replica (C-380)
 //! witness-check   checks that this node could use the witness, for the reports
-//! witness-trial   tests a store for `witness set`, and then ends
+//! witness-trial   tests a store before it becomes the witness, and then ends
 //! ```
 
 mod check;
 mod closing;
+mod events;
 mod findings;
+mod setting;
 mod trial;
 
 use std::io;
@@ -25,7 +27,10 @@ use s3::witness::Store;
 
 use self::check::{CheckResult, Checks};
 pub use self::closing::close_epochs;
+pub(super) use self::events::{announce_change, announce_checks};
 pub(super) use self::findings::PairFacts;
+use self::setting::LastHindrance;
+pub(super) use self::setting::{Hindrance, configured_place, setting_finding};
 pub(super) use self::trial::Acquired;
 use self::trial::{TrialLock, Trials};
 use crate::logging::lock;
@@ -46,6 +51,7 @@ pub(super) struct WitnessThreads {
     pub(super) checks: Checks,
     trials: Trials,
     pub(super) trial_lock: TrialLock,
+    pub(super) hindrance: LastHindrance,
 }
 
 pub(super) fn spawn(threads: &Arc<WitnessThreads>, raft: Errands<Replica>) -> io::Result<()> {
@@ -57,12 +63,6 @@ pub(super) fn spawn(threads: &Arc<WitnessThreads>, raft: Errands<Replica>) -> io
 pub(super) fn place_of(witness: &Witness) -> WitnessPlace {
     let Witness { endpoint, region, bucket, prefix, id } = witness.clone();
     WitnessPlace { endpoint, region, bucket, prefix, id }
-}
-
-/// The line for the server log about the witness of a new configuration.
-pub(super) fn describe(witness: Option<&Witness>) -> String {
-    let Some(place) = witness.map(place_of) else { return "the cluster has no witness from now on".to_owned() };
-    format!("the witness is {} at {} from now on, with the id {:016x}", place.location(), place.endpoint, place.id)
 }
 
 /// Whether `event` has happened, and less than `millis` ago.
@@ -83,6 +83,7 @@ impl WitnessThreads {
             checks: Checks::new(),
             trials: Trials::default(),
             trial_lock: TrialLock::default(),
+            hindrance: LastHindrance::default(),
         }
     }
 

@@ -33,8 +33,9 @@ pub(in crate::runtime) struct TrialLock(Mutex<LockHolder>);
 struct LockHolder {
     /// The id that the command has chosen for its witness.
     id: u64,
-    /// The command's last poll, until its trial has ended.
     last_poll: Option<Instant>,
+    /// The command's trial has ended.
+    is_released: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -51,15 +52,20 @@ impl TrialLock {
     pub(in crate::runtime) fn acquire(&self, id: u64) -> Acquired {
         let mut holder = lock(&self.0);
         let is_same_command = holder.id == id;
-        if !is_same_command && is_within(holder.last_poll, WITNESS_TURN_MS) {
+        if !is_same_command && !holder.is_released && is_within(holder.last_poll, WITNESS_TURN_MS) {
             return Acquired::No;
         }
-        *holder = LockHolder { id, last_poll: Some(Instant::now()) };
+        *holder = LockHolder { id, last_poll: Some(Instant::now()), is_released: false };
         if is_same_command { Acquired::Again } else { Acquired::Anew }
     }
 
     pub(in crate::runtime) fn release(&self) {
-        lock(&self.0).last_poll = None;
+        lock(&self.0).is_released = true;
+    }
+
+    /// Whether a command may still need the voters' trials. It asks for their results once more to set the witness.
+    pub(in crate::runtime) fn was_used_lately(&self) -> bool {
+        is_within(lock(&self.0).last_poll, WITNESS_TURN_MS)
     }
 }
 

@@ -256,7 +256,8 @@ Examples:
   raftkv witness set s3://example/pair    test the bucket, and use it
   raftkv witness claim                    start one node without the other
   raftkv witness remove                   stop using the bucket
-Each node needs its own credentials: see witness-credentials in `serve --help`.";
+The setting `witness` does the first by itself. Each node needs its own
+credentials: see witness-credentials in `serve --help`.";
 
 pub(crate) const LOG: &str = "\
 Examples:

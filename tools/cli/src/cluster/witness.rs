@@ -34,10 +34,10 @@ pub enum WitnessVerb {
         /// The place for the witness's objects; the bucket must exist
         #[arg(value_name = "s3://BUCKET/PREFIX")]
         location: String,
-        /// URL of the store [default: that of the leader's AWS_ variables, else AWS]
+        /// URL of the store [default: that of the leader's settings or AWS_ variables, else AWS]
         #[arg(long, env = "AWS_ENDPOINT_URL", hide_env_values = true, value_name = "URL")]
         s3_endpoint: Option<String>,
-        /// Region of the bucket [default: that of the leader's AWS_ variables, else us-east-1]
+        /// Region of the bucket [default: that of the leader's settings or AWS_ variables, else us-east-1]
         #[arg(long, env = "AWS_REGION", hide_env_values = true, value_name = "NAME")]
         region: Option<String>,
         /// Only test the bucket
@@ -121,7 +121,10 @@ impl Steps<'_> {
     fn set(&mut self, locate: WitnessStep, is_dry_run: bool) -> Result<ExitCode, Report> {
         let before = self.query(locate)?;
         let place = before.located.clone().unwrap_or_default();
-        let shown = text::printable(&format!("{} at {}", place.location(), place.endpoint)).to_string();
+        if !is_dry_run {
+            check_settings(&before, Some(&place))?;
+        }
+        let shown = text::printable(&place.to_string()).to_string();
         let mut progress = ProgressLine::every(POLL_INTERVAL);
         let tested = self.test_store(&place, &shown, &mut progress);
         progress.clear();
@@ -142,7 +145,9 @@ impl Steps<'_> {
             }
             return output::show(self.globals, &lines.join("\n"), &object);
         }
-        accepted(self.request_change(WitnessStep::Set(place.clone()))?)?;
+        let begun = self.request_change(WitnessStep::Set(place.clone()))?;
+        check_settings(&begun, Some(&place))?;
+        accepted(begun)?;
         let is_new = |witness: &WitnessPlace| witness.is_at(&place) && Some(witness) != before.witness.as_ref();
         self.await_change(|report| report.witness.as_ref().is_some_and(is_new))?;
         // The witness is set, so a failure to look at it must not become the command's result.
@@ -195,6 +200,7 @@ impl Steps<'_> {
         if before.refusal == Some(WitnessRefusal::NoWitness) {
             return output::show(self.globals, "the cluster has no witness", &json!({ "ok": true, "removed": false }));
         }
+        check_settings(&before, None)?;
         accepted(before)?;
         let after = self.await_change(|report| report.witness.is_none())?;
         let mut lines = vec!["the witness is removed, and its objects may be deleted"];
@@ -342,10 +348,19 @@ fn effect_of_witness(report: &WitnessReport) -> String {
         return "the nodes have not confirmed yet that they could fail over: see `raftkv status`".to_owned();
     }
     match report.voters.len() {
-        1 => "it takes effect when the cluster has a second voter".to_owned(),
+        1 => "the nodes fail over when the cluster has a second voter".to_owned(),
         2 => "both nodes reach the witness; 1 further failure is tolerated".to_owned(),
         count => format!("it is not used while the cluster has {count} voters"),
     }
+}
+
+/// Refuses a change to the `intended` witness, or to none, if a voter's setting names another. The leader does so too.
+fn check_settings(report: &WitnessReport, intended: Option<&WitnessPlace>) -> Result<(), Report> {
+    let Some((node, setting)) = report.contradicted_setting(intended) else { return Ok(()) };
+    let what = format!("the setting `witness` of node {node} names {setting} in {}", setting.region);
+    let verb = if intended.is_some() { "change" } else { "remove" };
+    let hint = format!("first {verb} that setting on all voters, and reload them");
+    Err(Report::new("CONTRADICTS_SETTING", exit_code::CONFLICT, text::printable(&what).to_string(), &hint))
 }
 
 /// Turns a report with a refusal into an error.
@@ -378,6 +393,12 @@ fn accepted(report: WitnessReport) -> Result<WitnessReport, Report> {
                 "a witness raises the feature level to {WITNESS_LEVEL} for good, but node {node} has `cluster-level = \"hold\"`"
             ),
             "set `cluster-level = \"auto\"` and reload",
+        ),
+        (WitnessRefusal::Setting, _) => (
+            "CONTRADICTS_SETTING",
+            exit_code::CONFLICT,
+            "the change contradicts the setting `witness`".to_owned(),
+            "first change that setting on all voters, and reload them",
         ),
         (WitnessRefusal::TooLarge, _) => (
             "TOO_LARGE",
