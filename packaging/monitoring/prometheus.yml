@@ -1,4 +1,4 @@
-# Scrapes a cluster that requires TLS. docs/operating/monitoring.md has the steps. Paths are relative to this file.
+# Scrapes a cluster that requires TLS. docs/operating/production.md has the steps. Paths are relative to this file.
 global: {scrape_interval: 15s, evaluation_interval: 15s}
 rule_files: [alerts.yml]
 scrape_configs:

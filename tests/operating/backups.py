@@ -51,7 +51,7 @@ def restore(operator: Host, source: Host, nodes: list[Host], file: str) -> None:
         node.follow(RESTORE[4], swap={"backup.snap": file})
     on_each(nodes, lambda node: node.follow(RESTORE[5], "systemctl enable"))
     operator.follow(RESTORE[5], "raftkv status")
-    await_healthy(operator)
+    await_healthy(operator, len(nodes))
     check_states_are_equal(operator)
 
 

@@ -1,4 +1,4 @@
-"""The procedures of monitoring.md."""
+"""The procedures of monitoring.md, and the setup of Prometheus."""
 
 import re
 import time
@@ -8,20 +8,23 @@ from pages import FOLDER, MANUAL
 from production import Cluster
 
 PAGE = MANUAL["monitoring"]
-STEPS = PAGE["Prometheus and Grafana"]
+STEPS = MANUAL["production"]["Monitor it"]
 FILES = FOLDER.parents[1] / "packaging/monitoring"
 
 
-def start_prometheus(laptop: Host) -> None:
-    laptop.follow(STEPS[2])
+def start_prometheus(laptop: Host, nodes: list[Host]) -> None:
+    laptop.follow(STEPS[1])
     # A host has Prometheus' programs and unit, but none of its directories.
     laptop.sh("mkdir /etc/prometheus && touch /etc/default/prometheus")
     laptop.sh("install -d -o prometheus /var/lib/prometheus && cp pki/ca.crt pki/prometheus.{crt,key} .")
-    laptop.write("prometheus.yml", (FILES / "prometheus.yml").read_text().replace("15s", "3s"))
+    settings = (FILES / "prometheus.yml").read_text().replace("15s", "3s")
+    targets = [f"{node.name}:7402" for node in nodes]
+    laptop.write("prometheus.yml", re.sub(r"targets: .*", f"targets: {targets}", settings))
     laptop.write("alerts.yml", (FILES / "alerts.yml").read_text())
-    laptop.follow(STEPS[3])
-    laptop.follow(STEPS[5], "systemctl restart")
-    laptop.follow(STEPS[5])
+    laptop.follow(STEPS[2])
+    laptop.follow(STEPS[3], "systemctl restart")
+    # The page shows three nodes.
+    laptop.follow(STEPS[3], compare=len(nodes) == 3)
 
 
 def open_dashboard(laptop: Host) -> None:

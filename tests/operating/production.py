@@ -65,6 +65,9 @@ class Cluster:
         line = f"--line $(ls -t {ARCHIVE} | head -1)"
         eventually(lambda: self.archiver.sh(f"raftkv get {key} --backup {ARCHIVE} {line} --identity key.txt"))
 
+    def verify_archive(self) -> None:
+        self.archiver.follow(MANUAL["production"]["Check the backup"], swap={"s3://backups/prod": ARCHIVE})
+
     def check_access(self, node: Host) -> None:
         """Checks that the node's native and etcd ports admit the application, and nobody without a user or TLS."""
         laptop = self.laptop

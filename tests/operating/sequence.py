@@ -22,7 +22,8 @@ def production() -> None:
         print(f"--- the cluster, its archive and its monitoring work after {subject}", flush=True)
 
     monitoring.open_dashboard(laptop)
-    monitoring.start_prometheus(laptop)
+    monitoring.start_prometheus(laptop, founders)
+    cluster.verify_archive()
     check("the setup")
     security.renew_node(laptop, founders[0])
     security.renew_archiver(cluster)
