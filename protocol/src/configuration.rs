@@ -100,11 +100,11 @@ impl Configuration {
     }
 
     /// Returns whether the members, the roster and the pairing are valid, and fit each other and the level.
-    pub fn is_sound(&self) -> bool {
-        self.are_members_sound() && self.is_roster_sound() && self.is_pairing_sound()
+    pub fn is_valid(&self) -> bool {
+        self.are_members_valid() && self.is_roster_valid() && self.is_pairing_valid()
     }
 
-    fn are_members_sound(&self) -> bool {
+    fn are_members_valid(&self) -> bool {
         let learners = || self.learners.iter().map(|learner| &learner.member);
         !self.voters.is_empty()
             && self.voters.iter().is_sorted_by(|a, b| a.id < b.id)
@@ -113,13 +113,13 @@ impl Configuration {
             && self.members().all(|member| member.incarnation != Incarnation(0))
     }
 
-    fn is_roster_sound(&self) -> bool {
+    fn is_roster_valid(&self) -> bool {
         (self.level >= ROSTER_LEVEL || self.roster == Roster::default())
             && self.roster.listings.is_sorted_by(|a, b| a.id < b.id)
             && self.reservations().all(|listing| peer_address(&listing.description.peer_urls).is_some())
     }
 
-    fn is_pairing_sound(&self) -> bool {
+    fn is_pairing_valid(&self) -> bool {
         let Pairing { witness, epoch, is_armed, demoted } = &self.pairing;
         (self.level >= WITNESS_LEVEL || self.pairing == Pairing::default())
             && *epoch <= EPOCH_MAX

@@ -1,10 +1,10 @@
 //! Reports about a member's disk, from which every node knows which voters make durable progress.
 
 use crate::error::DecodeError;
+use crate::fitness::FitnessReport;
 use crate::frame::{self, Frame, Out};
 use crate::kind::Kind;
 use crate::message::Capacity;
-use crate::suitability::Suitability;
 use crate::{Incarnation, NodeId};
 
 const PAYLOAD_BYTES: usize = 52;
@@ -65,7 +65,7 @@ pub struct DiskReport {
     /// A request for a probe, or the answer to one.
     pub probing: Probing,
     /// The sender's ability to lead, or `None` if it has not judged that yet.
-    pub suitability: Option<Suitability>,
+    pub fitness: Option<FitnessReport>,
 }
 
 /// The size of a member's volume, as that member has reported it.
@@ -101,9 +101,9 @@ impl DiskReport {
         let cannot_commit = if self.leader_cannot_commit { LEADER_CANNOT_COMMIT } else { 0 };
         let of_leader = cannot_commit | (self.leader_capacity as u64) << CAPACITY_SHIFT;
         let of_sender = stalled | short_of_space | fails_reads | hung | stopping | awaits_memory;
-        let of_suitability = self.suitability.map_or(0, Suitability::flags);
+        let of_fitness = self.fitness.map_or(0, FitnessReport::flags);
         frame::write(Kind::DiskReport, PAYLOAD_BYTES, out, |out| {
-            out.put_u64_le(of_sender | of_leader | (self.probing as u64) << PROBING_SHIFT | of_suitability);
+            out.put_u64_le(of_sender | of_leader | (self.probing as u64) << PROBING_SHIFT | of_fitness);
             out.put_u64_le(self.snapshot_max_now.unwrap_or(u64::MAX));
             out.put_u64_le(self.snapshot_max.unwrap_or(u64::MAX));
             let volume = self.volume.unwrap_or_default();
@@ -145,7 +145,7 @@ impl DiskReport {
                 4 => Probing::Answer,
                 _ => Probing::None,
             },
-            suitability: Suitability::of_flags(flags),
+            fitness: FitnessReport::of_flags(flags),
         })
     }
 }

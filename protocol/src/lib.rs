@@ -39,6 +39,7 @@ pub mod disk;
 pub mod downtime;
 pub mod entry;
 pub mod error;
+pub mod fitness;
 pub mod format;
 pub mod forward;
 pub mod frame;
@@ -65,7 +66,6 @@ pub mod roles;
 pub mod roster;
 pub mod snapshot;
 pub mod starts;
-pub mod suitability;
 mod text;
 pub mod timeline;
 #[cfg(feature = "tls")]

@@ -109,7 +109,7 @@ pub enum Request<'a> {
     TakeSnapshot,
     /// Reads or changes the filter of the node's server log. The reply is a message with the active filter.
     LogLevel(LogLevel<'a>),
-    /// Transfers leadership to the given member, or to the most suitable member if `None`. The reply is sent once that member
+    /// Transfers leadership to the given member, or to the fittest member if `None`. The reply is sent once that member
     /// leads, and its `leader` field has the new leader's id and address.
     Lead(Option<NodeId>),
     /// Reads the cluster's [`crate::members::Members`], as known to this node.

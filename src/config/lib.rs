@@ -38,9 +38,9 @@ use engine::audit::LogKeys;
 pub use notation::{Millis, Peers, Size};
 use notation::{conflict, unquoted};
 use protocol::NodeId;
+use protocol::fitness::DEFAULT_PRIORITY;
 use protocol::format::Member;
 use protocol::pair::Witness;
-use protocol::suitability::DEFAULT_PRIORITY;
 
 pub use commands::{ConfigCommand, run};
 pub use etcd::{CommandLine, EtcdArgs, founder, help as etcd_help};

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use protocol::cause::Advice;
+use protocol::fitness::DEFAULT_PRIORITY;
 use protocol::log_fetch::LogFetch;
 use protocol::reply::{MemberStatus, NodeStatus, Role};
-use protocol::suitability::DEFAULT_PRIORITY;
 
 use crate::finding::named;
 use crate::voters::voters_of;

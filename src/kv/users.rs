@@ -86,8 +86,8 @@ impl Users {
         auth_revision: Index,
     ) -> Option<Self> {
         let has_account = |user: &UserId| table.accounts.binary_search_by_key(user, |account| account.user.id).is_ok();
-        let is_sound = |role: &Role| role.users.iter().all(has_account) && (!role.is_implicit || role.is_root());
-        roles.iter().all(is_sound).then(|| Self::of_draft(Draft { table, roles, tokens, auth_revision }, None))?
+        let is_valid = |role: &Role| role.users.iter().all(has_account) && (!role.is_implicit || role.is_root());
+        roles.iter().all(is_valid).then(|| Self::of_draft(Draft { table, roles, tokens, auth_revision }, None))?
     }
 
     /// Returns `None` if the draft exceeds a size limit. `permissions` are the draft's, if they are known.

@@ -178,7 +178,7 @@ impl Raft {
     ) -> Result<EntryId, ChangeRefused> {
         let current = self.configuration();
         let Settings { id: own, incarnation, .. } = self.settings;
-        assert!(configuration.is_sound() && configuration.places() <= limits::MEMBERS_MAX, "{configuration:?}");
+        assert!(configuration.is_valid() && configuration.places() <= limits::MEMBERS_MAX, "{configuration:?}");
         assert!(
             voters_changed(current, &configuration) <= 1,
             "one voter at a time: {configuration:?} after {current:?}"
@@ -302,6 +302,6 @@ pub(super) fn are_valid(entries: &[Entry]) -> bool {
     let mut configurations = entries.iter().filter(|entry| entry.header.kind == EntryKind::Configuration);
     configurations.all(|entry| {
         Configuration::decode(&entry.body)
-            .is_ok_and(|configuration| configuration.is_sound() && configuration.places() <= limits::MEMBERS_MAX)
+            .is_ok_and(|configuration| configuration.is_valid() && configuration.places() <= limits::MEMBERS_MAX)
     })
 }

@@ -62,7 +62,7 @@ fn upgraded_node(node: String, offered: Offered) -> String {
 }
 
 fn whole(bytes: &[u8]) -> Frame<'_> {
-    frame::split(bytes, FRAME_BYTES_MAX).expect("a sound frame").expect("a whole frame").0
+    frame::split(bytes, FRAME_BYTES_MAX).expect("a valid frame").expect("a whole frame").0
 }
 
 fn serve(mut client: TcpStream, Offered { bytes, summary }: &Offered) -> io::Result<()> {

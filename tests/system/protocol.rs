@@ -36,7 +36,7 @@ fn the_page_names_these_limits() {
 /// Reads the next reply and passes it to `look`.
 fn next<T>(stream: &mut TcpStream, look: impl FnOnce(&Reply<'_>) -> T) -> T {
     let bytes = read_frame(stream).expect("an answer");
-    let (frame, _) = frame::split(&bytes, FRAME_BYTES_MAX).expect("a sound frame").expect("a whole frame");
+    let (frame, _) = frame::split(&bytes, FRAME_BYTES_MAX).expect("a valid frame").expect("a whole frame");
     look(&Reply::decode(&frame).expect("a reply"))
 }
 

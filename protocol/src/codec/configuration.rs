@@ -129,20 +129,20 @@ mod tests {
     }
 
     #[test]
-    fn who_is_there_twice_or_without_a_disk_makes_it_unsound() {
-        let sound = example();
-        assert!(sound.is_sound());
-        let unsound: [fn(&mut Configuration); 5] = [
+    fn who_is_there_twice_or_without_a_disk_makes_it_invalid() {
+        let valid = example();
+        assert!(valid.is_valid());
+        let invalid: [fn(&mut Configuration); 5] = [
             |it| it.voters.clear(),
             |it| it.voters.reverse(),
             |it| it.learners.reverse(),
             |it| it.learners[0].member.id = NodeId(2),
             |it| it.voters[0].incarnation = Incarnation(0),
         ];
-        for spoil in unsound {
-            let mut configuration = sound.clone();
+        for spoil in invalid {
+            let mut configuration = valid.clone();
             spoil(&mut configuration);
-            assert!(!configuration.is_sound(), "{configuration:?}");
+            assert!(!configuration.is_valid(), "{configuration:?}");
         }
     }
 }

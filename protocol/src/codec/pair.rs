@@ -158,8 +158,8 @@ mod tests {
     }
 
     #[test]
-    fn a_pairing_that_does_not_fit_the_members_is_unsound() {
-        assert!(armed().is_sound());
+    fn a_pairing_that_does_not_fit_the_members_is_invalid() {
+        assert!(armed().is_valid());
         let spoilers: [fn(&mut Configuration); 6] = [
             |it| it.level = WITNESS_LEVEL - 1,
             |it| it.voters.truncate(1),
@@ -171,7 +171,7 @@ mod tests {
         for spoil in spoilers {
             let mut configuration = armed();
             spoil(&mut configuration);
-            assert!(!configuration.is_sound(), "{configuration:?}");
+            assert!(!configuration.is_valid(), "{configuration:?}");
         }
     }
 

@@ -54,7 +54,7 @@ fn a_roster_follows_the_configuration_and_an_empty_one_takes_no_bytes() {
 
 #[test]
 fn a_roster_needs_its_level_its_order_and_the_addresses_of_its_reservations() {
-    assert!(membership().is_sound());
+    assert!(membership().is_valid());
     let spoilers: [fn(&mut Configuration); 3] = [
         |it| it.level = 6,
         |it| it.roster.listings.reverse(),
@@ -63,7 +63,7 @@ fn a_roster_needs_its_level_its_order_and_the_addresses_of_its_reservations() {
     for spoil in spoilers {
         let mut membership = membership();
         spoil(&mut membership);
-        assert!(!membership.is_sound(), "{membership:?}");
+        assert!(!membership.is_valid(), "{membership:?}");
     }
 }
 

@@ -154,16 +154,16 @@ fn the_report_of_a_disk_is_encoded_as_committed() {
 #[test]
 fn the_ability_to_lead_is_encoded_as_committed() {
     use raftkv_protocol::disk::{DiskReport, Probing};
-    use raftkv_protocol::suitability::{Reach, Suitability, VoterSet};
-    let reach = Reach { unconnected: VoterSet::from_iter([0, 15]), calling: VoterSet::from_iter([2]) };
-    let sound = Suitability { priority: 90, reach, ..Suitability::default() };
-    let faults: [fn(&mut Suitability); 4] =
-        [|_| {}, |it| it.is_frozen = true, |it| it.is_unreachable = true, |it| it.has_slow_disk = true];
+    use raftkv_protocol::fitness::{FitnessReport, VoterLinks, VoterSet};
+    let links = VoterLinks { unconnected: VoterSet::from_iter([0, 15]), calling: VoterSet::from_iter([2]) };
+    let fit = FitnessReport { priority: 90, links, ..FitnessReport::default() };
+    let faults: [fn(&mut FitnessReport); 4] =
+        [|_| {}, |it| it.is_frozen = true, |it| it.is_unreachable = true, |it| it.was_last_sync_slow = true];
     let encoded = faults.map(|fault| {
-        let mut suitability = sound;
-        fault(&mut suitability);
+        let mut fitness = fit;
+        fault(&mut fitness);
         let mut bytes = Vec::new();
-        let report = DiskReport { probing: Probing::Answer, suitability: Some(suitability), ..DiskReport::default() };
+        let report = DiskReport { probing: Probing::Answer, fitness: Some(fitness), ..DiskReport::default() };
         report.encode(&mut bytes);
         assert_eq!(DiskReport::decode(&split(&bytes, 100).unwrap().unwrap().0), Ok(report));
         bytes
@@ -237,7 +237,7 @@ fn the_pairing_and_the_report_of_a_pair_are_encoded_as_committed() {
     for (name, note, configuration) in compositions {
         let mut bytes = Vec::new();
         configuration.encode(&mut bytes);
-        assert!(configuration.is_sound());
+        assert!(configuration.is_valid());
         assert_eq!(Configuration::decode(&bytes), Ok(configuration));
         vectors.push(Vector { name, note, bytes });
     }

@@ -25,7 +25,7 @@ impl Service {
         Ok(())
     }
 
-    /// Transfers leadership to `member`, or to the most suitable follower.
+    /// Transfers leadership to `member`, or to the fittest follower.
     pub fn transfer_leader(
         &mut self,
         connection: &mut Connection,

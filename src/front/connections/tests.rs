@@ -91,7 +91,7 @@ impl Rig {
     /// Takes the only reply that the client has received.
     fn reply(&mut self, id: ConnectionId) -> ReplyHeader {
         let bytes = std::mem::take(&mut self.host.socket(id).output);
-        let (frame, length) = split(&bytes, 1 << 20).expect("a sound frame").expect("a reply");
+        let (frame, length) = split(&bytes, 1 << 20).expect("a valid frame").expect("a reply");
         assert_eq!(length, bytes.len(), "there is only one reply");
         Reply::decode(&frame).expect("a reply").header
     }
@@ -138,7 +138,7 @@ impl Rig {
             self.turn();
         }
         let (mut rest, mut counts, mut frames) = (&self.host.socket(id).output[..], vec![0_u64; watches], 0);
-        while let Some((frame, length)) = split(rest, 1 << 24).expect("a sound frame") {
+        while let Some((frame, length)) = split(rest, 1 << 24).expect("a valid frame") {
             let events = Events::decode(&frame).expect("events");
             frames += usize::from(!events.changes.is_empty());
             let count = &mut counts[events.request.0 as usize - 1];
@@ -482,7 +482,7 @@ fn transactions_whose_results_are_too_large_do_not_hold_up_an_iteration_c26() {
     rig.front.complete(Completion::Read { token, result: Ok(Index(1)) });
     rig.turn();
     let output = &rig.host.socket(id).output;
-    let (_, reply_bytes) = split(output, 1 << 20).expect("a sound frame").expect("a refusal");
+    let (_, reply_bytes) = split(output, 1 << 20).expect("a valid frame").expect("a refusal");
     assert!(output.len() <= 10 * reply_bytes, "{} replies", output.len() / reply_bytes);
 }
 

@@ -488,7 +488,7 @@ fn read_header(fixed: &[u8], identity: &[u8], configuration: &[u8]) -> Result<He
     let configuration = match configuration {
         [] => None,
         bytes => {
-            let configuration = Configuration::decode(bytes).ok().filter(Configuration::is_sound);
+            let configuration = Configuration::decode(bytes).ok().filter(Configuration::is_valid);
             Some(Arc::new(configuration.ok_or(Reason::Field("configuration"))?))
         }
     };

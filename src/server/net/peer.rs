@@ -507,7 +507,7 @@ mod tests {
         let mut connection = PeerConnection::taken_over(Stream::from_std(socket), &bytes, &[]);
         for message in sent {
             connection.settle();
-            let frame = connection.next_frame(PEER_FRAME_BYTES_MAX).expect("a sound frame").expect("a whole frame");
+            let frame = connection.next_frame(PEER_FRAME_BYTES_MAX).expect("a valid frame").expect("a whole frame");
             assert!(Envelope::decode(&frame, Bytes::copy_from_slice).expect("a message") == message);
         }
     }

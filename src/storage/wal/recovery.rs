@@ -338,7 +338,7 @@ impl Replay<'_> {
             let configuration =
                 Configuration::decode(body).map_err(|error| segment.damaged(offset, error.to_string()))?;
             // Raft relies on this, and checks it only for the entries that it gets from peers.
-            if !configuration.is_sound() || configuration.places() > MEMBERS_MAX {
+            if !configuration.is_valid() || configuration.places() > MEMBERS_MAX {
                 return Err(segment.damaged(offset, format!("entry {index} has an invalid configuration")));
             }
             self.configurations.push((index, configuration));

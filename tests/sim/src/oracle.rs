@@ -457,7 +457,7 @@ impl Oracle {
 /// that the cluster's feature level allows it.
 fn note_members(changed: &mut Option<Configuration>, admitted: &mut BTreeSet<(u32, Incarnation)>, entry: &Entry) {
     if entry.header.kind == EntryKind::Configuration {
-        let configuration = Configuration::decode(&entry.body).expect("only sound ones are committed");
+        let configuration = Configuration::decode(&entry.body).expect("only valid ones are committed");
         let is_there = |known: &Member| listens_at(known.id.0, &known.peer_address);
         if let Some(lost) = configuration.members().find(|known| !is_there(known)) {
             violated("C-37: members are known where they are", lost.id.0, format!("{configuration:?}"));

@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 
 use base::time::{Span, Time};
+use protocol::fitness::DEFAULT_PRIORITY;
 use protocol::message::Capacity;
-use protocol::suitability::DEFAULT_PRIORITY;
 use raft::Raft;
 
 use crate::oracle::violated;

@@ -48,7 +48,7 @@ pub fn encoded_hello(hello: Hello) -> Vec<u8> {
 
 /// Parses the result of [`read_frame`].
 pub fn parsed(bytes: &[u8]) -> frame::Frame<'_> {
-    frame::split(bytes, FRAME_BYTES_MAX).expect("a sound frame").expect("a whole frame").0
+    frame::split(bytes, FRAME_BYTES_MAX).expect("a valid frame").expect("a whole frame").0
 }
 
 /// Connects and completes the HELLO exchange.
@@ -73,7 +73,7 @@ pub const FRAME_BYTES_MAX: usize = 16 << 20;
 pub fn read_frame(stream: &mut TcpStream) -> Option<Vec<u8>> {
     let mut bytes = vec![0; 4];
     stream.read_exact(&mut bytes).ok()?;
-    let whole = frame::needed(&bytes, FRAME_BYTES_MAX).expect("the server sends sound lengths");
+    let whole = frame::needed(&bytes, FRAME_BYTES_MAX).expect("the server sends valid lengths");
     bytes.resize(whole, 0);
     stream.read_exact(&mut bytes[4..]).ok()?;
     Some(bytes)

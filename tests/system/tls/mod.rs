@@ -86,7 +86,7 @@ fn secure(address: &str, ca: &Identity, own: Option<&Identity>) -> StreamOwned<C
 fn read_frame(stream: &mut impl Read) -> io::Result<Vec<u8>> {
     let mut frame = vec![0; 4];
     stream.read_exact(&mut frame)?;
-    frame.resize(protocol::frame::needed(&frame, crate::harness::raw::FRAME_BYTES_MAX).expect("a sound length"), 0);
+    frame.resize(protocol::frame::needed(&frame, crate::harness::raw::FRAME_BYTES_MAX).expect("a valid length"), 0);
     stream.read_exact(&mut frame[4..]).map(|()| frame)
 }
 

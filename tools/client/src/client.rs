@@ -172,7 +172,7 @@ impl Client {
         })
     }
 
-    /// Transfers leadership to `member`, or to the most suitable member if `None`, and returns the new leader. The cluster stays
+    /// Transfers leadership to `member`, or to the fittest member if `None`, and returns the new leader. The cluster stays
     /// available, but writes are delayed by a few round trips.
     pub fn lead(&mut self, member: Option<NodeId>) -> Result<NodeId, Error> {
         let leader =

@@ -2,7 +2,7 @@
 //! the conclusions.
 
 use base::time::Time;
-use protocol::suitability::Suitability;
+use protocol::fitness::FitnessReport;
 use raft::Raft;
 
 use super::REVIEW_INTERVAL;
@@ -12,7 +12,7 @@ use crate::replica::states::MemberStates;
 #[derive(Debug, Default)]
 pub struct OwnFitness {
     /// The settings, and the links as they were last examined.
-    known: Suitability,
+    known: FitnessReport,
     /// When the links are next examined, which is too costly for every batch.
     next_update: Time,
 }
@@ -37,10 +37,10 @@ impl OwnFitness {
         raft: &Raft,
         states: &MemberStates,
         formation: &Formation,
-    ) -> Suitability {
+    ) -> FitnessReport {
         if now >= self.next_update {
             self.next_update = now + REVIEW_INTERVAL;
-            self.known.reach = states.links(now, raft, |voter| formation.is_disk_connected(voter));
+            self.known.links = states.links(now, raft, |voter| formation.is_disk_connected(voter));
         }
         self.known
     }

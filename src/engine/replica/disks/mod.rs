@@ -16,9 +16,9 @@ use std::collections::{BTreeMap, VecDeque};
 
 use base::time::{Span, Time};
 use protocol::disk::{DiskReport, MemberVolume, Probing};
+use protocol::fitness::FitnessReport;
 use protocol::format::Member;
 use protocol::message::Capacity;
-use protocol::suitability::Suitability;
 use protocol::{Index, NodeId};
 use raft::{Append, AppendSequence, Raft, lacks_space};
 
@@ -246,9 +246,9 @@ impl Disks {
             snapshot_max: space.snapshot_bytes_max,
             volume: self.passed_on,
             probing: Probing::None,
-            suitability: Some(Suitability {
+            fitness: Some(FitnessReport {
                 is_frozen: is_read_only,
-                has_slow_disk: self.slow_syncs.was_latest_slow(),
+                was_last_sync_slow: self.slow_syncs.was_latest_slow(),
                 ..self.fitness.report(now, raft, states, formation)
             }),
         }

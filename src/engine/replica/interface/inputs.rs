@@ -78,7 +78,7 @@ pub enum Request {
     /// Transfers leadership to another member.
     Lead {
         reply_to: ReplyTo,
-        /// The new leader, or `None` for the most suitable member.
+        /// The new leader, or `None` for the fittest member.
         member: Option<NodeId>,
     },
     /// Lists one page of leases, for a read that already has its read permit.

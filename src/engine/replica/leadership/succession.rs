@@ -26,7 +26,7 @@ use std::cmp::Reverse;
 
 use base::time::{Span, Time};
 use protocol::NodeId;
-use protocol::suitability::{Reach, Suitability};
+use protocol::fitness::{FitnessReport, VoterLinks};
 use raft::{Progress, Raft};
 
 use crate::limits;
@@ -226,7 +226,7 @@ impl<'a> Succession<'a> {
     fn has_fast_majority(&self) -> bool {
         let has_normal_disk = |node| self.states.disk_of(self.now, self.raft, node) == Some(DiskState::Normal);
         let is_fast = |peer: &&Progress| has_normal_disk(peer.id) && self.slowness(peer).is_none();
-        let is_own_fast = has_normal_disk(self.settings.id) && !self.report_of(self.settings.id).has_slow_disk;
+        let is_own_fast = has_normal_disk(self.settings.id) && !self.report_of(self.settings.id).was_last_sync_slow;
         voting_peers(self.raft).filter(is_fast).count() + usize::from(is_own_fast) >= majority(self.raft)
     }
 
@@ -235,7 +235,7 @@ impl<'a> Succession<'a> {
         let tuning = &self.settings.tuning;
         let present_pause = tuning.heartbeat.times(peer.pauses.missed_in_a_row().into());
         let pauses_often = peer.pauses.missed_lately() >= MISSED_HEARTBEATS_MAX;
-        if self.report_of(peer.id).has_slow_disk {
+        if self.report_of(peer.id).was_last_sync_slow {
             Some(Slowness::Disk)
         } else if present_pause >= Span::millis(limits::SLOW_MS) || pauses_often {
             Some(Slowness::Pauses)
@@ -255,7 +255,7 @@ impl<'a> Succession<'a> {
 
     /// Reports name a `voter` by its `position` in the configuration.
     fn would_cut_off(&self, candidate: NodeId, position: usize, voter: NodeId) -> bool {
-        let links = if candidate == self.settings.id { Reach::default() } else { self.report_of(candidate).reach };
+        let links = if candidate == self.settings.id { VoterLinks::default() } else { self.report_of(candidate).links };
         let peer = self.raft.peer(voter);
         let is_served = voter == self.settings.id || peer.is_some_and(|peer| self.is_in_contact(peer));
         if is_served {
@@ -268,7 +268,7 @@ impl<'a> Succession<'a> {
         // This leader does not hear the voter. An open connection with a peer proves little, because a hung node keeps
         // it, and each leader would then yield to the other. The voter runs if it calls any peer, and only that peer
         // reaches it.
-        let is_running = voting_peers(self.raft).any(|peer| self.report_of(peer.id).reach.calling.contains(position));
+        let is_running = voting_peers(self.raft).any(|peer| self.report_of(peer.id).links.calling.contains(position));
         is_running && !links.calling.contains(position)
     }
 
@@ -285,10 +285,10 @@ impl<'a> Succession<'a> {
     }
 
     fn has_reported(&self, member: NodeId) -> bool {
-        self.states.report_of(member).is_some_and(|report| report.suitability.is_some())
+        self.states.report_of(member).is_some_and(|report| report.fitness.is_some())
     }
 
-    fn report_of(&self, member: NodeId) -> Suitability {
+    fn report_of(&self, member: NodeId) -> FitnessReport {
         self.states.fitness_report_of(member)
     }
 

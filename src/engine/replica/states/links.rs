@@ -2,9 +2,9 @@
 
 use base::time::Time;
 use protocol::NodeId;
+use protocol::fitness::{VoterLinks, VoterSet};
 use protocol::format::Member;
 use protocol::message::{Envelope, Message};
-use protocol::suitability::{Reach, VoterSet};
 use raft::Raft;
 
 use super::MemberStates;
@@ -47,15 +47,15 @@ impl MemberStates {
         }
         let misses = |reporter, missed| {
             let position = raft.configuration().voters.iter().position(|voter| voter.id == missed);
-            position.is_some_and(|position| self.fitness_report_of(reporter).reach.unconnected.contains(position))
+            position.is_some_and(|position| self.fitness_report_of(reporter).links.unconnected.contains(position))
         };
         misses(one, other) || misses(other, one)
     }
 
     /// This node's links, for its report. Raft's own would not do: they lack a peer that has connected before the
     /// cluster formed until it sends something, which one follower never does to another.
-    pub fn links(&self, now: Time, raft: &Raft, is_connected: impl Fn(&Member) -> bool) -> Reach {
-        Reach {
+    pub fn links(&self, now: Time, raft: &Raft, is_connected: impl Fn(&Member) -> bool) -> VoterLinks {
+        VoterLinks {
             unconnected: voters_where(raft, |voter| voter.id != self.own && !is_connected(voter)),
             calling: voters_where(raft, |voter| is_connected(voter) && self.has_called(now, voter.id)),
         }

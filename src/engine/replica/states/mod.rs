@@ -22,9 +22,9 @@ use base::time::{Span, Time};
 use protocol::NodeId;
 use protocol::configuration::Configuration;
 use protocol::disk::DiskReport;
+use protocol::fitness::FitnessReport;
 use protocol::format::Member;
 use protocol::message::Capacity;
-use protocol::suitability::Suitability;
 use raft::{PeerVolume, Progress, Raft, quorum};
 
 use self::capacity::Capacities;
@@ -101,8 +101,8 @@ impl MemberStates {
     }
 
     /// A member's report on its ability to lead, or the default before its first one.
-    pub fn fitness_report_of(&self, member: NodeId) -> Suitability {
-        self.report_of(member).and_then(|report| report.suitability).unwrap_or_default()
+    pub fn fitness_report_of(&self, member: NodeId) -> FitnessReport {
+        self.report_of(member).and_then(|report| report.fitness).unwrap_or_default()
     }
 
     /// Whether anything may keep the member from carrying writes. A new leader gives each member time to answer.

@@ -139,7 +139,7 @@ fn random_changes_are_those_of_a_small_model_c29() {
                 refused += 1;
                 continue;
             };
-            assert!(next.is_sound(), "{next:?}");
+            assert!(next.is_valid(), "{next:?}");
             let (old, new) = (before.votes(), Model::of(&next).votes());
             let gone = old.iter().filter(|vote| !new.contains(vote)).count();
             let come = new.iter().filter(|vote| !old.contains(vote)).count();

@@ -35,7 +35,7 @@ fn a_low_priority_leaves_for_the_default_and_equal_ones_stay() {
     let term = rig.replicas[0].raft().map(Raft::term);
     assert_eq!(timeouts_until_it_leads(&mut rig, 1), None);
     assert_eq!(rig.replicas[0].raft().map(Raft::term), term);
-    rig.replicas[1].set_leader_priority(protocol::suitability::DEFAULT_PRIORITY);
+    rig.replicas[1].set_leader_priority(protocol::fitness::DEFAULT_PRIORITY);
     assert_eq!(timeouts_until_it_leads(&mut rig, 1), Some(10));
 }
 

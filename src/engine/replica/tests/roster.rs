@@ -29,7 +29,7 @@ fn call(membership: &mut Configuration, call: &MemberCall) -> Result<NodeId, Cal
         Step::Change(change) => change_members(membership, &change),
         Step::Nothing => {}
     }
-    assert!(membership.is_sound(), "{membership:?}");
+    assert!(membership.is_valid(), "{membership:?}");
     Ok(node)
 }
 

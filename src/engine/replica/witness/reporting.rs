@@ -2,8 +2,8 @@
 
 use base::time::{Span, Time};
 use protocol::disk::DiskReport;
+use protocol::fitness::DEFAULT_PRIORITY;
 use protocol::pair::PairReport;
-use protocol::suitability::DEFAULT_PRIORITY;
 use protocol::{Incarnation, NodeId};
 use raft::Raft;
 

@@ -37,7 +37,7 @@ impl Stalls {
         if is_other_stalled && !own.is_stalled {
             self.other_worse_at = Some(now);
         }
-        let is_own_slow = own.suitability.is_some_and(|fitness| fitness.has_slow_disk);
+        let is_own_slow = own.fitness.is_some_and(|fitness| fitness.was_last_sync_slow);
         if is_own_slow || own.is_stalled || own.is_short_of_space {
             self.own_troubled_at = now;
         }

@@ -114,7 +114,7 @@ impl Rig {
 }
 
 fn decode(frame: &[u8]) -> watch::Events<'_> {
-    let (frame, _) = protocol::split(frame, 1 << 24).expect("a sound frame").expect("all of it");
+    let (frame, _) = protocol::split(frame, 1 << 24).expect("a valid frame").expect("all of it");
     watch::Events::decode(&frame).expect("events")
 }
 

@@ -7,8 +7,8 @@ use base::time::Time;
 use engine::replica::Replica;
 use engine::service::RequestLogs;
 use front::RateLimits;
+use protocol::fitness::DEFAULT_PRIORITY;
 use protocol::pair::Witness;
-use protocol::suitability::DEFAULT_PRIORITY;
 
 use super::settings::{Config, RequestConfig};
 

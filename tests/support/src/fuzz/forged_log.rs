@@ -49,7 +49,7 @@ pub fn recovers_forged_log(data: &[u8]) -> bool {
         assert!(found.mark.is_none() || found.mark == marked, "a mark was invented");
     }
     for (_, configuration) in &found.configurations {
-        assert!(configuration.is_sound() && configuration.places() <= MEMBERS_MAX, "it accepts {configuration:?}");
+        assert!(configuration.is_valid() && configuration.places() <= MEMBERS_MAX, "it accepts {configuration:?}");
     }
     drive(for_raft(found), Some(body), input);
     true

@@ -40,7 +40,7 @@ pub fn peer_frame(data: &[u8]) {
 /// Runs [`peer_frame`]. Returns whether the input has a sound configuration, a control message, a hello or an envelope.
 pub fn decodes_from_peer(data: &[u8]) -> bool {
     let _ = Command::decode(data);
-    let mut is_accepted = is_sound_configuration(data);
+    let mut is_accepted = is_valid_configuration(data);
     each_frame(data, |frame| {
         let _ = HelloReply::decode(frame);
         let _ = Transfer::decode(frame);
@@ -61,19 +61,19 @@ pub fn decodes_from_peer(data: &[u8]) -> bool {
 }
 
 /// Decodes the body of a configuration entry, which must survive a round trip.
-fn is_sound_configuration(body: &[u8]) -> bool {
+fn is_valid_configuration(body: &[u8]) -> bool {
     let Ok(mut configuration) = Configuration::decode(body) else { return false };
     let mut again = Vec::new();
     configuration.encode(&mut again);
     assert_eq!(again.len(), configuration.encoded_len());
     assert_eq!(Configuration::decode(&again).as_ref(), Ok(&configuration));
-    if !configuration.is_sound() {
+    if !configuration.is_valid() {
         return false;
     }
     assert_eq!(configuration.pairing.ticket().is_some(), configuration.pairing.is_armed);
     if configuration.voters.len() == 2 {
         configuration.pairing.arm();
-        assert!(configuration.is_sound(), "the next epoch is unsound: {configuration:?}");
+        assert!(configuration.is_valid(), "the next epoch is invalid: {configuration:?}");
     }
     true
 }

@@ -583,7 +583,7 @@ pub enum MemberVerb {
     /// Transfer leadership to another node, with minimal interruption
     #[command(before_help = examples::MEMBER)]
     Lead {
-        /// Node id [default: the most suitable node]
+        /// Node id [default: the fittest node]
         #[arg(value_parser = clap::value_parser!(u32).range(0..=1023))]
         node: Option<u32>,
     },

@@ -111,10 +111,10 @@ fn a_leaver_that_makes_no_offer_leaves_the_pair_armed_for_a_later_claim_c390() {
 fn an_offer_ends_well_before_the_leaver_exits_c390() {
     let mut pair = PairRig::without_bucket();
     // A read-only leader keeps its members.
-    pair.rig.replicas[0].set_frozen(true);
+    pair.rig.replicas[0].set_read_only(true);
     pair.rig.replicas[1].about_to_stop(pair.rig.now);
     pair.run(Span::millis(STOP_OFFER_MS + 20));
-    pair.rig.replicas[0].set_frozen(false);
+    pair.rig.replicas[0].set_read_only(false);
     let rest = pair.run_until("the leaver gives up", |pair| pair.rig.replicas[1].may_stop());
     assert_eq!(rest, Span::millis(STOP_WAIT_MS - STOP_OFFER_MS - 20));
     assert!(pair.raft(0).configuration().pairing.is_armed);

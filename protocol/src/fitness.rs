@@ -21,9 +21,9 @@ const SUMMARY_SHIFT: u32 = 24;
 const UNCONNECTED_SHIFT: u32 = 32;
 const CALLING_SHIFT: u32 = 48;
 
-/// A member's ability to lead. The default is that of a sound member without a priority.
+/// A member's ability to lead. The default is that of a fit member without a priority.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Suitability {
+pub struct FitnessReport {
     /// The sender's setting `leader-priority`.
     pub priority: u8,
     /// The sender would refuse all writes as the leader.
@@ -31,14 +31,14 @@ pub struct Suitability {
     /// The sender does not listen at its client address.
     pub is_unreachable: bool,
     /// The latest sync of the sender's log was slow.
-    pub has_slow_disk: bool,
+    pub was_last_sync_slow: bool,
     /// The sender's links with the other voters.
-    pub reach: Reach,
+    pub links: VoterLinks,
 }
 
 /// The links of a member with the other voters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Reach {
+pub struct VoterLinks {
     /// The voters that the sender is not connected to.
     pub unconnected: VoterSet,
     /// The voters that have lately asked the sender for a PreVote. They run, and have no leader.
@@ -49,7 +49,7 @@ pub struct Reach {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct VoterSet(u16);
 
-impl Suitability {
+impl FitnessReport {
     pub(crate) fn of_flags(flags: u64) -> Option<Self> {
         let unconnected = VoterSet((flags >> UNCONNECTED_SHIFT) as u16);
         let calling = VoterSet((flags >> CALLING_SHIFT) as u16);
@@ -57,16 +57,16 @@ impl Suitability {
             priority: (flags >> PRIORITY_SHIFT) as u8 ^ DEFAULT_PRIORITY,
             is_frozen: flags & FROZEN != 0,
             is_unreachable: flags & UNREACHABLE != 0,
-            has_slow_disk: flags & SLOW_DISK != 0,
-            reach: Reach { unconnected, calling },
+            was_last_sync_slow: flags & SLOW_DISK != 0,
+            links: VoterLinks { unconnected, calling },
         })
     }
 
     pub(crate) fn flags(self) -> u64 {
-        let Reach { unconnected, calling } = self.reach;
+        let VoterLinks { unconnected, calling } = self.links;
         let frozen = if self.is_frozen { FROZEN } else { 0 };
         let unreachable = if self.is_unreachable { UNREACHABLE } else { 0 };
-        let slow_disk = if self.has_slow_disk { SLOW_DISK } else { 0 };
+        let slow_disk = if self.was_last_sync_slow { SLOW_DISK } else { 0 };
         let faults = frozen | unreachable | slow_disk;
         let summary = if faults == 0 { unconnected.0.count_ones().into() } else { u64::from(u8::MAX) };
         let priority = u64::from(self.priority ^ DEFAULT_PRIORITY);
@@ -75,10 +75,10 @@ impl Suitability {
     }
 }
 
-impl Default for Suitability {
+impl Default for FitnessReport {
     fn default() -> Self {
-        let reach = Reach::default();
-        Self { priority: DEFAULT_PRIORITY, is_frozen: false, is_unreachable: false, has_slow_disk: false, reach }
+        let links = VoterLinks::default();
+        Self { priority: DEFAULT_PRIORITY, is_frozen: false, is_unreachable: false, was_last_sync_slow: false, links }
     }
 }
 
