@@ -91,7 +91,14 @@ fn unresolved() -> (Kind, &'static str, &'static str) {
 }
 
 fn of_tls(error: &ureq::Error) -> (Kind, &'static str, &'static str) {
-    if error.to_string().contains("certificate") {
+    let text = error.to_string();
+    if text.contains("UnsupportedCertVersion") {
+        (
+            Kind::Other,
+            "invalid certificate",
+            "it has X.509 version 1. Issue the store's certificate again, with a subjectAltName",
+        )
+    } else if text.contains("certificate") {
         let remedy = "the certificate must be for the endpoint's host. Unless it is from a CA of the system, it or \
                       its CA must be in the file that AWS_CA_BUNDLE names for the node's process";
         (Kind::Other, "invalid certificate", remedy)
