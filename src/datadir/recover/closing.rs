@@ -24,6 +24,8 @@ pub struct Epochs {
     /// The epoch of the survivor's newest configuration. The other member is still armed in it if it lacks that entry.
     present: u64,
     is_armed: bool,
+    /// The other member may have gone on alone without a ticket (C-390).
+    is_left_behind: bool,
     own_disk: Incarnation,
 }
 
@@ -35,15 +37,25 @@ pub struct Closing {
     other_has_ticket: bool,
     /// The survivor is a copy from before a time in which its disk was alone (C-389).
     lacks_time_alone: bool,
+    is_left_behind: bool,
     failure: Option<String>,
 }
 
 impl Epochs {
     /// Returns `None` if the survivor's cluster has no witness.
     pub(crate) fn of(survivor: &Survivor) -> Option<Epochs> {
-        let pairing = survivor.changed()?.pairing.clone();
+        let configuration = survivor.changed()?;
+        let pairing = configuration.pairing.clone();
         let own_disk = survivor.meta().incarnation;
-        Some(Epochs { witness: pairing.witness?, present: pairing.epoch, is_armed: pairing.is_armed, own_disk })
+        let has_other_voter = configuration.voters.iter().any(|voter| voter.incarnation != own_disk);
+        let is_left_behind = !pairing.is_armed && configuration.voters.len() <= 2 && has_other_voter;
+        Some(Epochs {
+            witness: pairing.witness?,
+            present: pairing.epoch,
+            is_armed: pairing.is_armed,
+            is_left_behind,
+            own_disk,
+        })
     }
 
     /// Closes the present epoch and the next, and a further one for each later ticket that was won. It ends at the
@@ -68,7 +80,13 @@ impl Epochs {
             Ok(())
         };
         let failure = close_all().err();
-        Closing { witness: self.witness.clone(), other_has_ticket, lacks_time_alone, failure }
+        Closing {
+            witness: self.witness.clone(),
+            other_has_ticket,
+            lacks_time_alone,
+            is_left_behind: self.is_left_behind,
+            failure,
+        }
     }
 }
 
@@ -96,13 +114,13 @@ impl Closing {
     /// Each warning is one line.
     pub fn warnings(&self) -> Vec<String> {
         let mut warnings = Vec::new();
-        if self.other_has_ticket {
-            warnings.push(
-                "the other member has the witness's ticket, so it may have acknowledged writes that this data directory \
-                 lacks. If it still runs, it goes on serving: stop it. If its latest data directory exists, recover from \
-                 that one instead"
-                    .to_owned(),
-            );
+        if self.other_has_ticket || self.is_left_behind {
+            let sign =
+                if self.other_has_ticket { "has the witness's ticket" } else { "could go on without the witness" };
+            warnings.push(format!(
+                "the other member {sign}, so it may have acknowledged writes that this data directory lacks. If it still \
+                 runs, it goes on serving: stop it. If its latest data directory exists, recover from that one instead"
+            ));
         }
         if self.lacks_time_alone {
             warnings.push(
@@ -147,7 +165,13 @@ mod tests {
     const OTHER: u64 = 8;
 
     fn epochs(present: u64) -> Epochs {
-        Epochs { witness: Witness::default(), present, is_armed: true, own_disk: Incarnation(OWN) }
+        Epochs {
+            witness: Witness::default(),
+            present,
+            is_armed: true,
+            is_left_behind: false,
+            own_disk: Incarnation(OWN),
+        }
     }
 
     /// Takes the disks that have won tickets, by epoch. Returns the epochs that get a ticket for nobody.

@@ -1,7 +1,7 @@
 //! The part of a recovery plan that is about two voters and a witness.
 //!
 //! Both members of an armed pair have every acknowledged write only until one of them goes on alone, and the other's
-//! files do not show that. Only the witness knows, so the plan sends the operator to `witness claim`, which asks it.
+//! files do not show that. The plan therefore sends the operator to `witness claim`, which asks the witness.
 
 use std::fmt;
 
@@ -97,7 +97,7 @@ impl StoredPairing {
         }
         if self.has_two_voters {
             writeln!(f, "\nThe other member may have gone on alone, and acknowledged writes that only it")?;
-            writeln!(f, "has. Only the witness knows that.")?;
+            writeln!(f, "has.")?;
         }
         let Some(node) = claimant else { return Ok(()) };
         writeln!(f, "If the directory of node {node} is no older copy, first start that node, and run")?;

@@ -65,7 +65,8 @@ fn a_recovery_from_the_leaver_stops_the_next_start_of_the_other_c388_c390() {
     pair.store.set_mode(Mode::Works);
     let plan = pair.ok(&["recover", "plan", &pair.data(1 - stayer).display().to_string()]);
     assert!(plan.contains("acknowledged alone"), "{plan}");
-    assert!(save(&pair, 1 - stayer, "leaver.snap", &[]).contains("closed the witness"));
+    let saved = save(&pair, 1 - stayer, "leaver.snap", &[]);
+    assert!(saved.contains("closed the witness") && saved.contains("warning: the other member could go on"), "{saved}");
     pair.start_node(stayer);
     assert_refused(&pair.cli(&["put", "beside", "1", "--timeout=3s"]), 5, "not applied");
 }
