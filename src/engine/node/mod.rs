@@ -23,6 +23,7 @@ pub mod space_keeper;
 mod space_record;
 pub mod start_history;
 pub mod startup;
+pub mod suspected_copy;
 pub mod text_file;
 
 /// Whether a stopped node loses nothing with this file: it is a reserve, a spare segment or an unfinished snapshot.

@@ -163,7 +163,7 @@ fn open_files(
         .map_err(|cause| format!("cannot read the changes of users from the log in {}: {cause}", dir.display()))
         .map_err(|reason| StorageError::Wal(WalError::Refused { reason }))?;
     let written_ms = time_of_last_entry(&found, &store);
-    let is_known_copy = losses::may_have(log, dir, Cause::Copy);
+    let is_known_copy = losses::may_have(log, dir, Cause::Copy) || super::suspected_copy::read(log, dir);
     let recovered =
         replica::Recovered { predicted_users, is_known_copy, ..for_replica(found, applied, file, configuration) };
     Ok(Storage { wal, snapshots, store, recovered, incarnation, starts, beginning, is_torn, written_ms })

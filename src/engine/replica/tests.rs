@@ -244,7 +244,7 @@ impl Rig {
             Effect::Bucket(request) => self.bucket_requests.push((node, request)),
             // The rig has no files, and each test opens and closes the connections itself.
             Effect::ReadLog(_) | Effect::Seen(_) | Effect::Clock(_) | Effect::Enrolment(_) => {}
-            Effect::Members(_) | Effect::Disconnect(_) => {}
+            Effect::Members(_) | Effect::Disconnect(_) | Effect::SuspectedCopy(_) => {}
         }
     }
 

@@ -383,6 +383,7 @@ impl RaftLoop {
             Effect::FetchSnapshot(wanted) => self.fetch(now, wanted),
             Effect::Seen(starts) => self.links.jobs.batch().push(Job::Remember(starts)),
             Effect::Clock(record) => self.links.jobs.batch().push(Job::StoreClock(record)),
+            Effect::SuspectedCopy(is_suspected) => self.links.jobs.batch().push(Job::StoreSuspicion(is_suspected)),
             Effect::Enrolment(record) => self.links.jobs.batch().push(Job::Enrol(record)),
             Effect::Members(members) => self.set_members(now, &members, seen),
             Effect::Bucket(request) => self.links.witness.request(request),

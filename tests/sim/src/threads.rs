@@ -140,6 +140,11 @@ impl World {
                 let files = self.nodes[id as usize].files();
                 let _ = engine::node::clock_record::write(&files, std::path::Path::new(crate::node::DATA), record);
             }
+            Effect::SuspectedCopy(is_suspected) => {
+                let files = self.nodes[id as usize].files();
+                let _ =
+                    engine::node::suspected_copy::write(&files, std::path::Path::new(crate::node::DATA), is_suspected);
+            }
             Effect::Enrolment(record) => self.bulk_job(id, |bulk| bulk.unstored = Some(record)),
             Effect::Members(members) => {
                 let process = self.process(id);

@@ -227,6 +227,7 @@ impl Node {
             // No node restarts or writes a log, and all stay connected.
             Effect::Notice(_) | Effect::Warning(_) | Effect::Seen(_) | Effect::Clock(_) | Effect::Enrolment(_) => {}
             Effect::Condition(_) | Effect::Members(_) | Effect::Disconnect(_) | Effect::Bucket(_) => {}
+            Effect::SuspectedCopy(_) => {}
         });
         if !self.is_disk_stalled {
             for append in self.appends.drain(..) {

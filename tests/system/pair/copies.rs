@@ -93,3 +93,31 @@ fn a_pair_that_finds_a_time_alone_after_its_election_has_a_problem_until_that_is
     fs::remove_file(rest.split(' ').next().expect("a path")).expect("the record exists");
     wait_until_well(&pair);
 }
+
+#[test]
+#[ignore = "it waits for seconds: `.ci/release system` runs it"]
+fn a_copy_that_its_partner_has_refused_does_not_claim_after_a_restart_c383() {
+    let mut pair = Pair::start("pair-refused-copy");
+    let [data, copy] = [pair.data(0), pair.dir.join("copy")];
+    let is_suspected = || data.join("suspected-copy").exists();
+    lose_power(&mut pair);
+    pair.start_node(0);
+    wait_for_problem(&pair, "`raftkv witness claim`");
+    pair.stop(0, LONG);
+    assert!(Command::new("cp").arg("-a").args([&data, &copy]).status().expect("cp runs").success());
+    pair.start_all();
+    pair.succeed("put later 1");
+    lose_power(&mut pair);
+    fs::remove_dir_all(&data).and_then(|()| fs::rename(&copy, &data)).expect("the copy is put back");
+
+    pair.store.set_mode(Mode::Denies);
+    pair.start_all();
+    wait_until(LONG, "node 1 refuses the copy", is_suspected);
+    lose_power(&mut pair);
+    pair.start_node_with(0, &["--witness-claim-after=1s"]);
+    assert_refused(&pair.cli(&["put", "beside", "1", "--timeout=5s"]), 5, "not applied");
+    assert!(pair.tickets().is_empty());
+
+    succeeded(&pair.claim(0));
+    wait_until(LONG, "an operator's claim ends the suspicion", || !is_suspected());
+}

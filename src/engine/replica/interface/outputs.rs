@@ -74,6 +74,8 @@ pub struct Effects {
     pub seen: Option<Vec<Seen>>,
     /// The node's changed measure of the time, to be stored (C-366). The write need not be immediate.
     pub clock: Option<ClockRecord>,
+    /// Whether the data directory is now suspected to be a copy, to be stored (C-383).
+    pub suspected_copy: Option<bool>,
     /// The node's changed record, to be stored (C-134). The write need not be immediate, unless `stop` is set.
     pub enrolment: Option<Enrolment>,
     /// Peers whose connections the caller must close, and then report with [`Input::Disconnected`].
@@ -120,6 +122,7 @@ pub enum Effect<'a> {
     FetchSnapshot(FetchSnapshot),
     Seen(Vec<Seen>),
     Clock(ClockRecord),
+    SuspectedCopy(bool),
     Enrolment(Enrolment),
     Members(Vec<Member>),
     Disconnect(NodeId),
@@ -350,6 +353,7 @@ impl Effects {
             fetch_snapshot,
             seen,
             clock,
+            suspected_copy,
             enrolment,
             members,
             disconnect,
@@ -372,6 +376,7 @@ impl Effects {
         take(fetch_snapshot, Effect::FetchSnapshot, &mut handle);
         take(seen, Effect::Seen, &mut handle);
         take(clock, Effect::Clock, &mut handle);
+        take(suspected_copy, Effect::SuspectedCopy, &mut handle);
         take(enrolment, Effect::Enrolment, &mut handle);
         take(members, Effect::Members, &mut handle);
         drain(disconnect, Effect::Disconnect, &mut handle);

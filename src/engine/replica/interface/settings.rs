@@ -93,7 +93,8 @@ pub struct Recovered {
     pub snapshot: Option<SnapshotFile>,
     /// The users after the whole log, if the entries after the snapshot change them (C-59).
     pub predicted_users: Option<Arc<Users>>,
-    /// The data directory has a record of a start from a live copy, which no operator has dismissed (C-281).
+    /// The data directory has a record of a start from a live copy, which no operator has dismissed (C-281), or of a
+    /// peer's refusal (C-383).
     pub is_known_copy: bool,
 }
 

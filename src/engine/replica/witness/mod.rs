@@ -173,6 +173,9 @@ impl WitnessClient {
     #[inline]
     pub fn persisted(&mut self, sequence: AppendSequence) {
         self.tasks.persisted(sequence);
+        if let Some(stop) = &mut self.stop {
+            stop.persisted(sequence);
+        }
     }
 
     /// Takes the answer to a request.
@@ -197,7 +200,7 @@ impl WitnessClient {
         self.probation.update(now, has_demoted, self.reporting.is_partner_leaving(), timeout);
         self.reporting.watch_partner(now, appender.raft, appender.formation);
         let awaits_demotion = match &mut self.stop {
-            Some(stop) => stop.advance(now, self.reporting.partner.as_ref(), appender.raft, timeout),
+            Some(stop) => stop.advance(now, self.reporting.partner.as_ref(), appender.raft, timeout, effects),
             None => false,
         };
         self.reporting.report_if_due(now, disk, awaits_demotion, appender, settings.tuning.heartbeat, effects);
@@ -211,7 +214,10 @@ impl WitnessClient {
         self.change_pairing(now, disk, timeout, appender, effects);
         let may_claim = !disk.is_stopping && !appender.rules.is_read_only();
         let claims_at = if may_claim { self.reporting.partner_fails_at(&self.stalls, timeout) } else { Time::NEVER };
-        let on_trust = self.trust.ticket(now, appender.raft, appender.formation);
+        if let Some(is_suspected) = self.trust.watch(appender.raft, appender.formation) {
+            effects.suspected_copy = Some(is_suspected);
+        }
+        let on_trust = self.trust.ticket(now, appender.raft);
         let to_claim = if now >= claims_at { self.tasks.claimable_ticket(on_trust, appender.raft) } else { None };
         self.tasks.advance(now, to_claim, &mut self.arming, appender.raft, effects);
 
@@ -248,7 +254,8 @@ impl WitnessClient {
         if appender.raft.is_leader() && has_witness && self.reporting.does_partner_await_demotion() {
             // Any other change waits, and arming again would undo the first step. The conditions are those of a claim.
             if !appender.rules.is_read_only() {
-                effects.more |= stop::let_partner_go(now, do_both_work && !disk.is_stopping, appender.raft);
+                let may_disarm = do_both_work && !disk.is_stopping && !self.tasks.is_claim_answered(now);
+                effects.more |= stop::let_partner_go(now, may_disarm, appender.raft);
             }
             return;
         }

@@ -3,15 +3,16 @@
 //! The *leaver* reports that it stops, so the other member claims at once. If that has not ended its vote after a
 //! short time, the leaver offers to wait for its demotion. The leader then disarms the pair, and demotes it.
 //!
-//! A leader whose disarming the leaver never stores can neither commit nor claim. It therefore disarms only on a fresh
-//! offer, and the leaver stays well beyond the end of that. A member of version 0.9.0 makes no offer.
+//! A leader whose disarming the leaver never stores can neither commit nor claim. The leaver therefore syncs its log
+//! before it offers, and stays for half a second after its offer has ended. A member of version 0.9.0 makes no offer.
 
 use base::time::{Span, Time};
-use raft::Raft;
 use raft::safety::pair;
+use raft::{AppendSequence, Raft};
 
 use super::partner::Partner;
 use crate::limits;
+use crate::replica::Effects;
 
 /// The stop of this node.
 #[derive(Debug)]
@@ -19,6 +20,8 @@ pub struct OwnStop {
     began: Time,
     /// Since when the node has not led, so that the other member can claim.
     left_role: Option<Time>,
+    /// The append that must complete before an offer, because a disk that has just begun to hang is not stalled yet.
+    probe: Option<AppendSequence>,
     /// The process must not exit yet.
     pub is_held: bool,
 }
@@ -26,12 +29,20 @@ pub struct OwnStop {
 impl OwnStop {
     /// The stop is held until the next batch has decided.
     pub fn new(now: Time) -> OwnStop {
-        OwnStop { began: now, left_role: None, is_held: true }
+        OwnStop { began: now, left_role: None, probe: None, is_held: true }
     }
 
     /// Decides whether the process must stay, and returns whether it offers to wait for its demotion.
-    pub fn advance(&mut self, now: Time, partner: Option<&Partner>, raft: &Raft, election_timeout: Span) -> bool {
+    pub fn advance(
+        &mut self,
+        now: Time,
+        partner: Option<&Partner>,
+        raft: &mut Raft,
+        election_timeout: Span,
+        effects: &mut Effects,
+    ) -> bool {
         let pairing = &raft.configuration().pairing;
+        let is_armed = pairing.is_armed;
         let partner = partner.filter(|partner| partner.is_near(now, election_timeout));
         let (Some(partner), Some(_)) = (partner, &pairing.witness) else {
             self.is_held = false;
@@ -39,21 +50,29 @@ impl OwnStop {
         };
         if raft.is_leader() {
             // Both members stop. After a disarming without a demotion, neither could start without the other.
-            self.is_held = partner.awaits_demotion() && !pairing.is_armed;
+            self.is_held = partner.awaits_demotion() && !is_armed;
             return false;
         }
-        self.left_role.get_or_insert(now);
+        if self.left_role.is_none() {
+            self.left_role = Some(now);
+            self.probe = Some(raft.probe_disk());
+            effects.more = true;
+        }
         if partner.is_leaving() {
             self.is_held = false;
             return false;
         }
         // The leader may be waiting for this node to store the disarming. The driver bounds that wait.
-        if !pairing.is_armed {
+        if !is_armed {
             self.is_held = true;
             return true;
         }
         self.is_held = now < self.gives_up_at();
-        (self.offer_begins_at()..self.offer_ends_at()).contains(&now)
+        self.probe.is_none() && (self.offer_begins_at()..self.offer_ends_at()).contains(&now)
+    }
+
+    pub fn persisted(&mut self, sequence: AppendSequence) {
+        self.probe.take_if(|probe| *probe <= sequence);
     }
 
     /// The times at which [`OwnStop::advance`] decides differently.

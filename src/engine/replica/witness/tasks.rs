@@ -52,8 +52,9 @@ struct Work {
     task: Task,
     /// The append that must complete before a claim, because a winner with a hung disk would block both members.
     probe: Option<AppendSequence>,
-    /// A claim has had no answer yet. A node that only sends would take the ticket, and never learn of it.
-    is_unanswered: bool,
+    /// When the bucket has last answered a claim. The claim creates nothing before the first answer, because a node that
+    /// only sends would take the ticket, and never learn of it.
+    answered_at: Option<Time>,
     /// The progress of [`Task::Inspect`].
     inspection: Option<Inspection>,
     /// The number of the request whose answer is awaited.
@@ -139,7 +140,7 @@ impl BucketTasks {
 
     fn begin(&mut self, now: Time, task: Task, raft: &mut Raft, effects: &mut Effects) {
         let mut work =
-            Work { task, probe: None, is_unanswered: false, inspection: None, awaited: None, due: now, failures: 0 };
+            Work { task, probe: None, answered_at: None, inspection: None, awaited: None, due: now, failures: 0 };
         match task {
             Task::Claim(ticket) => {
                 if self.claim_for(ticket).is_none() {
@@ -148,7 +149,6 @@ impl BucketTasks {
                 // A claim that is left may have used the ticket up, and one that is lost does not say to whom.
                 self.inspections.forget();
                 work.probe = Some(raft.probe_disk());
-                work.is_unanswered = true;
                 effects.more = true;
             }
             Task::Inspect(ticket) if pair::ticket_to_check(raft).is_some() => {
@@ -164,12 +164,12 @@ impl BucketTasks {
     fn send_if_due(&mut self, now: Time, arming: &mut Arming, raft: &Raft, effects: &mut Effects) {
         let Some(work) = &mut self.work else { return };
         // A claim's first request only reads, so it need not wait for the probe.
-        let awaits_probe = work.probe.is_some() && !work.is_unanswered;
+        let awaits_probe = work.probe.is_some() && work.answered_at.is_some();
         if now < work.due || awaits_probe {
             return;
         }
         let action = match work.task {
-            Task::Claim(_) if work.is_unanswered => BucketAction::Read(BucketObject::Marker),
+            Task::Claim(_) if work.answered_at.is_none() => BucketAction::Read(BucketObject::Marker),
             Task::Claim(_) => self.claim.and_then(|(_, claim)| claim.action()).expect("it is undecided"),
             Task::Inspect(_) => BucketAction::Read(work.inspection.expect("it has begun").object()),
             Task::Announce(ticket) => BucketAction::Create(BucketObject::Notice(ticket.epoch), Holder::NOBODY),
@@ -202,8 +202,9 @@ impl BucketTasks {
         work.due = now;
         let has_failed = answer == BucketAnswer::Failed;
         match (work.task, answer) {
-            (Task::Claim(_), _) if !has_failed && work.is_unanswered => work.is_unanswered = false,
+            (Task::Claim(_), _) if !has_failed && work.answered_at.is_none() => work.answered_at = Some(now),
             (Task::Claim(ticket), _) if !has_failed => {
+                work.answered_at = Some(now);
                 let (_, claim) = self.claim.as_mut().expect("a claim outlasts its task");
                 claim.answered(answer);
                 if claim.is_won() {
@@ -275,6 +276,12 @@ impl BucketTasks {
 
     pub fn is_claiming(&self) -> bool {
         matches!(self.task(), Some(Task::Claim(_)))
+    }
+
+    /// Whether a claim is getting answers, so that it will probably be decided soon.
+    pub fn is_claim_answered(&self, now: Time) -> bool {
+        let answered_at = self.work.as_ref().and_then(|work| work.answered_at);
+        answered_at.is_some_and(|at| now.since(at) < Span::millis(limits::STOP_CLAIM_MS))
     }
 
     pub fn has_lost(&self, ticket: Ticket) -> bool {

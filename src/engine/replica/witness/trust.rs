@@ -1,8 +1,8 @@
 //! The setting `witness-claim-after`, by which a process claims without being current (C-383).
 //!
-//! After a power cut, only the other member could show that this node's data directory is no older copy. The setting
-//! is an operator's standing word that it is none. That word is given before anything has happened, so it permits less
-//! than `raftkv witness claim`: one claim for an open ticket. Until that is won, the process is not current.
+//! After a power cut, only the other member could show that this node's data directory is no older copy. With the
+//! setting, the operator declares in advance that it never is one. The setting therefore permits less than
+//! `raftkv witness claim`: one claim for an open ticket. Until that is won, the process is not current.
 
 use base::time::{Span, Time};
 use protocol::pair::Ticket;
@@ -25,12 +25,18 @@ impl Trust {
         Trust { claim_after: None, is_known_copy: false, started: now }
     }
 
-    /// The ticket that the setting lets this process claim now, if the other member has failed.
-    pub fn ticket(&self, now: Time, raft: &Raft, formation: &Formation) -> Option<Ticket> {
-        let has_waited = now.since(self.started) >= self.claim_after?;
+    /// Returns whether the data directory is suspected to be a copy, if that has changed and must be stored.
+    pub fn watch(&mut self, raft: &Raft, formation: &Formation) -> Option<bool> {
         // A member that refuses this node runs, and may know that it is a copy (C-38).
-        let may_be_copy = self.is_known_copy || formation.is_turned_away();
-        if !has_waited || may_be_copy {
+        let is_suspected = !pair::is_current(raft) && (self.is_known_copy || formation.is_turned_away());
+        let was_suspected = std::mem::replace(&mut self.is_known_copy, is_suspected);
+        if is_suspected == was_suspected { None } else { Some(is_suspected) }
+    }
+
+    /// The ticket that the setting lets this process claim now, if the other member has failed.
+    pub fn ticket(&self, now: Time, raft: &Raft) -> Option<Ticket> {
+        let has_waited = now.since(self.started) >= self.claim_after?;
+        if !has_waited || self.is_known_copy {
             return None;
         }
         pair::claimable_ticket_on_trust(raft)

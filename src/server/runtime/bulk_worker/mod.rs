@@ -18,6 +18,7 @@ use engine::node::clock_record;
 use engine::node::pace::LogTotals;
 use engine::node::snapshot_worker::SnapshotWorker;
 use engine::node::start_history::Starts;
+use engine::node::suspected_copy;
 use engine::node::{enrolment, log_reads};
 use engine::replica::{ClockRecord, Enrolment, Input, NotTaken, Seen, Stop, TakeSnapshot};
 use engine::service::Caller;
@@ -66,6 +67,8 @@ pub(super) enum Job {
     StoreClock(ClockRecord),
     /// Store since when this member of a pair has been alone.
     StoreAlone(AloneRecord),
+    /// Store whether the data directory is suspected to be a copy (C-383).
+    StoreSuspicion(bool),
     /// Store the record of a node under etcd's flags (C-134).
     Enrol(Enrolment),
     /// Remove the damaged files that were set aside, now that this node is a voter again (C-34).
@@ -236,6 +239,13 @@ impl BulkWorker {
                     Job::StoreAlone(record) => {
                         let written = record.write(&self.process.disk, &self.process.config.data);
                         written.unwrap_or_else(|error| log::warn!("a restart will reset the time alone: {error}"));
+                    }
+                    Job::StoreSuspicion(is_suspected) => {
+                        let written =
+                            suspected_copy::write(&self.process.disk, &self.process.config.data, is_suspected);
+                        written.unwrap_or_else(|error| {
+                            log::warn!("`witness-claim-after` may misjudge this node: {error}")
+                        });
                     }
                     Job::Enrol(record) => self.unstored = Some(record),
                     Job::Forget => self.process.directory().forget_damaged(),

@@ -292,7 +292,7 @@ impl PairFacts {
 impl Obstacle {
     fn cause(self) -> &'static str {
         match self {
-            Obstacle::Disarmed => "the witness is not armed during a change",
+            Obstacle::Disarmed => "the two were in the middle of a change or a stop, which needs both",
             Obstacle::OtherHasTicket | Obstacle::UsedTicket | Obstacle::EarlierTicket => "the ticket is used up",
             Obstacle::TimeAlone => "it lacks the writes of a time alone that the witness shows",
             Obstacle::NoMarker => "the witness's objects were deleted",

@@ -29,6 +29,12 @@ impl PairRig {
         self.heal();
     }
 
+    /// The number of voters in each configuration that a member has stored after this many entries.
+    fn voters_stored_since(&self, entries: usize) -> Vec<usize> {
+        let changes = self.rig.handed[entries..].iter().filter(|entry| entry.header.kind == EntryKind::Configuration);
+        changes.map(|entry| Configuration::decode(&entry.body).expect("it is valid").voters.len()).collect()
+    }
+
     fn serves(&mut self, node: usize) -> bool {
         self.rig.take_done();
         self.rig.write(node, 1, TIMEOUT);
@@ -57,10 +63,34 @@ fn a_stop_does_not_disarm_while_the_bucket_works_c390() {
         let entries = pair.rig.handed.len();
         assert!(pair.stop(leaver) < Span::millis(STOP_CLAIM_MS));
         assert!(pair.leads_alone(1 - leaver) && pair.tickets() == 1);
-        let changes = pair.rig.handed[entries..].iter().filter(|entry| entry.header.kind == EntryKind::Configuration);
-        let voters = changes.map(|entry| Configuration::decode(&entry.body).expect("it is valid").voters.len());
-        assert_eq!(Vec::from_iter(voters), [1, 1], "each member has stored only the demotion");
+        assert_eq!(pair.voters_stored_since(entries), [1, 1], "each member has stored only the demotion");
     }
+}
+
+#[test]
+fn a_stop_does_not_disarm_while_a_distant_bucket_answers_c390() {
+    let mut pair = PairRig::armed();
+    let entries = pair.rig.handed.len();
+    pair.rig.replicas[1].about_to_stop(pair.rig.now);
+    // Each request takes 160 ms, so the claim outlasts the beginning of the offer.
+    for _ in 0..10 {
+        (0..15).for_each(|_| pair.rig.pass(STEP));
+        pair.step();
+    }
+    assert!(pair.leads_alone(0) && pair.tickets() == 1);
+    assert_eq!(pair.voters_stored_since(entries), [1, 1], "each member has stored only the demotion");
+}
+
+#[test]
+fn a_leaver_whose_disk_has_begun_to_hang_leaves_the_pair_armed_c390() {
+    let mut pair = PairRig::without_bucket();
+    pair.rig.disk_held.insert(1);
+    pair.rig.replicas[1].about_to_stop(pair.rig.now);
+    pair.run(Span::millis(STOP_WAIT_MS));
+    assert!(pair.raft(0).configuration().pairing.is_armed);
+    pair.exit(1);
+    pair.is_down = false;
+    pair.run_until("the other node leads alone", |pair| pair.leads_alone(0));
 }
 
 #[test]
