@@ -3,11 +3,12 @@
 
 use std::process::Command;
 
-use support::bucket::FakeStore;
+use support::bucket::{FakeStore, Mode};
 
 use crate::harness::load::Load;
 use crate::harness::{Cluster, LONG, Setup, raftkv, releases, text, wait_until};
 use crate::pair::{BUCKET, LOCATION, Pair};
+use crate::snapshots;
 
 #[test]
 #[ignore = "needs the last release: `.ci/upgrade` runs it"]
@@ -40,6 +41,22 @@ fn a_pair_with_a_member_of_the_last_release_serves_and_gets_its_witness_by_the_c
     wait_until(LONG, "no problem is left", || pair.cli(&["status"]).status.success());
     pair.kill(1);
     pair.retry(LONG, &["update", "alone", "value"]);
+}
+
+#[test]
+#[ignore = "needs the last release: `.ci/upgrade` runs it"]
+fn a_member_that_has_stopped_without_the_bucket_returns_by_snapshot_with_the_last_release_c390() {
+    let mut pair = Pair::without_witness("upgrade-leaver", 2, &snapshots::BY_HAND).with_witness();
+    let stayer = pair.wait_for_leader();
+    let leaver = 1 - stayer;
+    pair.store.set_mode(Mode::Denies);
+    pair.stop(leaver, LONG);
+    pair.succeed("put alone 1");
+    pair.store.set_mode(Mode::Works);
+    snapshots::cut_off(&pair, &[stayer]);
+    start(&mut pair, leaver, &releases::last_program());
+    pair.wait_until_armed();
+    assert_eq!(snapshots::counter(&pair, leaver, "snapshots_installed"), 1);
 }
 
 fn roll(level: u32, mode: &str) {

@@ -80,6 +80,8 @@ pub enum EpochState {
 pub struct PairCondition {
     /// The process has evidence that its data directory is no older copy. Without that, it never claims (C-383).
     pub is_current: bool,
+    /// `witness-claim-after` lets the process claim without that evidence, once its time has passed.
+    pub will_claim: bool,
     /// The node is a sole voter that does not lead until it has such evidence (C-388).
     pub awaits_proof: bool,
     /// The other voter counts as failed, and this node's claim is not decided yet.

@@ -33,6 +33,11 @@ impl Trust {
         if is_suspected == was_suspected { None } else { Some(is_suspected) }
     }
 
+    /// Whether the setting acts once its time has passed.
+    pub fn will_claim(&self) -> bool {
+        self.claim_after.is_some() && !self.is_known_copy
+    }
+
     /// The ticket that the setting lets this process claim now, if the other member has failed.
     pub fn ticket(&self, now: Time, raft: &Raft) -> Option<Ticket> {
         let has_waited = now.since(self.started) >= self.claim_after?;

@@ -243,6 +243,10 @@ impl PairFacts {
                 "node {own} needs the witness to go on alone. {start}. If its data and the witness are lost for good, \
                  `raftkv recover` saves what is left"
             ),
+            Some(Obstacle::NotCurrent) if self.condition.will_claim => format!(
+                "node {own} has not met node {partner} since its start, and claims by itself when `witness-claim-after` \
+                 has passed. To claim sooner, run `raftkv witness claim` on its machine"
+            ),
             Some(Obstacle::NotCurrent) => format!("node {own} has not met node {partner} since its start. {claim}"),
             Some(Obstacle::EarlierTicket) => format!("node {own} has taken the ticket before its start. {claim}"),
             Some(Obstacle::OtherHasTicket | Obstacle::TimeAlone) => {
@@ -279,8 +283,8 @@ impl PairFacts {
             ),
             (Some(EpochState::Decided(_)), _) => format!(
                 "a recovery has closed the witness, so another cluster may have taken the place of node {own}. That \
-                 cluster lacks the writes that node {own} has acknowledged alone. If no such cluster runs, start \
-                 {learners}. {claim}"
+                 cluster lacks the writes that node {own} has acknowledged alone. If that cluster runs, stop node \
+                 {own}. If no such cluster runs, start {learners}. {claim}"
             ),
             (Some(EpochState::NoMarker), _) => without_proof(Obstacle::NoMarker.cause()),
             (_, CheckResult::Fails { .. }) => without_proof(Obstacle::Unreachable.cause()),

@@ -43,6 +43,20 @@ impl PairRig {
     }
 }
 
+fn is_demotion(entry: &Entry) -> bool {
+    entry.header.kind == EntryKind::Configuration
+        && Configuration::decode(&entry.body).expect("it is valid").pairing.demoted.is_some()
+}
+
+#[test]
+fn the_log_of_a_leaver_shows_that_its_demotion_is_settled_c387() {
+    for leaver in [0, 1] {
+        let mut pair = PairRig::without_bucket();
+        pair.stop(leaver);
+        assert_eq!(pair.image(leaver).log.iter().filter(|entry| is_demotion(entry)).count(), 2);
+    }
+}
+
 #[test]
 fn each_member_can_be_restarted_in_turn_without_the_bucket_c390() {
     let mut pair = PairRig::without_bucket();
@@ -112,7 +126,7 @@ fn the_bucket_learns_of_the_time_alone_and_then_stops_a_copy_from_before_it_c389
     pair.run_until("the time alone is announced", |pair| pair.objects.keys().any(is_alone));
     // The leaver has stored the disarming, but not its demotion.
     let mut leaver = pair.image(1);
-    let demotion = leaver.log.iter().rposition(|entry| entry.header.kind == EntryKind::Configuration);
+    let demotion = leaver.log.iter().position(is_demotion);
     leaver.log.truncate(demotion.expect("it was demoted"));
     pair.restart(0, copy);
     pair.restart(1, leaver);
