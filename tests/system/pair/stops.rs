@@ -5,6 +5,7 @@ use support::bucket::Mode;
 
 use super::Pair;
 use super::recovery::save;
+use super::reports::wait_for_problem;
 use crate::harness::load::Load;
 use crate::harness::{LONG, assert_refused, wait_until};
 use crate::snapshots;
@@ -29,6 +30,18 @@ fn either_member_restarts_without_the_bucket_and_no_write_is_lost_c390() {
         wait_for_vote(&pair, leaver);
     }
     load.finish().check(&pair);
+}
+
+#[test]
+fn a_claim_at_the_leaver_says_that_it_may_lack_writes_c390() {
+    let mut pair = Pair::start("pair-stop-claim");
+    let stayer = pair.wait_for_leader();
+    pair.store.set_mode(Mode::Denies);
+    pair.stop(1 - stayer, LONG);
+    pair.kill(stayer);
+    pair.start_node(1 - stayer);
+    wait_for_problem(&pair, "may lack writes");
+    assert_refused(&pair.claim(1 - stayer), 4, "NOT_OF_PAIR");
 }
 
 #[test]

@@ -44,6 +44,11 @@ impl Asker {
 
     pub(super) fn check_admin(&self) -> Result<(), Refusal> {
         self.check_knows_users()?;
+        self.check_admin_as_known()
+    }
+
+    /// Judges by the users that this node knows, even if it may lack later ones.
+    pub(super) fn check_admin_as_known(&self) -> Result<(), Refusal> {
         self.users.is_admin(self.user).then_some(()).ok_or_else(|| Refusal::not_admin(&self.users, self.user))
     }
 

@@ -95,7 +95,11 @@ impl Survey {
                 Freeze { nodes: nodes.into_iter().collect(), missing }.to_json()
             }
             Query::Witness(step) => {
-                asker.check_admin()?;
+                if witness::is_futile_claim(&self.process, step) {
+                    asker.check_admin_as_known()?;
+                } else {
+                    asker.check_admin()?;
+                }
                 let diagnostics = self.diagnostics.clone();
                 witness::carry_out(&diagnostics, step, &asker, &mut |trial| self.gather(&Query::NodeWitness { trial }))?
                     .to_json()

@@ -10,6 +10,7 @@ use protocol::reply::Reason;
 
 use super::access::Asker;
 use super::{Diagnostics, thread_is_busy};
+use crate::runtime::shared::process::Process;
 use crate::runtime::witness::{Acquired, PairFacts, configured_place, place_of};
 use crate::system;
 
@@ -146,6 +147,12 @@ pub(super) fn change(
         NotChanged::TooLarge => WitnessRefusal::TooLarge,
         _ => WitnessRefusal::Busy,
     }))
+}
+
+/// Whether this is a step of `witness claim` at a demoted member. That changes nothing, and its refusal names the remedy.
+pub(super) fn is_futile_claim(process: &Process, step: &WitnessStep) -> bool {
+    let is_demoted = process.published.pair().0.pairing.demoted == Some(process.config.id);
+    is_demoted && process.published.leader().is_none() && matches!(step, WitnessStep::Claim | WitnessStep::Look)
 }
 
 fn claim(diagnostics: &Diagnostics) -> Result<Option<WitnessRefusal>, Refusal> {
