@@ -174,8 +174,12 @@ impl World {
         let could_do_better = |voter: NodeId| {
             voter != own && (!is_near(voter) || self.watch.replies.get(&(id, voter.0)).is_some_and(is_faster))
         };
-        let better = voters.iter().filter(|voter| could_do_better(voter.id)).count();
-        if better <= voters.len() / 2 || wait <= process.replica.sync_timeout().times(2) {
+        let better = || voters.iter().map(|voter| voter.id).filter(|voter| could_do_better(*voter));
+        let could_lead = |successor: NodeId| {
+            let is_reached = |voter: &NodeId| self.has_link(successor, *voter) && self.has_link(*voter, successor);
+            better().filter(is_reached).count() > voters.len() / 2
+        };
+        if wait <= process.replica.sync_timeout().times(2) || !better().any(could_lead) {
             self.watch.outpaced.remove(&id);
             return;
         }
@@ -185,6 +189,14 @@ impl World {
         if now.since(outpaced.max(self.nodes[id as usize].paused_until)) > transfer {
             violated("C-13: nobody leads on a hung disk", id, format!("term {term}, it has hung for {wait:?}"));
         }
+    }
+
+    /// Whether the node `from` runs, and is `to` or is connected to it.
+    fn has_link(&self, from: NodeId, to: NodeId) -> bool {
+        let node = &self.nodes[from.0 as usize];
+        let Some(process) = &node.process else { return false };
+        let members = process.replica.published().membership(node.local(self.queue.now())).members;
+        from == to || members.iter().any(|state| state.member.id == to && state.is_connected)
     }
 
     /// Checks that each node keeps its promise not to vote during a read lease (C-14). Checking reads is not enough, because a read is stale
