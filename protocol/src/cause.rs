@@ -19,7 +19,7 @@ pub enum FindingCause {
     RefusedBy(PeerRefusal),
     /// The text ends with a way out.
     Advises {
-        /// What the operator is to do.
+        /// The action that the operator should take.
         advice: Advice,
         /// The offset at which the text can be cut to leave the advice out.
         at: u32,

@@ -104,7 +104,7 @@ pub(super) struct MergedSettings {
     empty: Vec<String>,
     /// Warnings about the sources themselves.
     pub(super) warnings: Vec<String>,
-    /// Those of the warnings that are about TLS flags which protect nothing. `status` repeats them (C-281).
+    /// The warnings about TLS flags that protect nothing. `status` repeats them (C-281).
     pub(super) unused_tls: Vec<String>,
     /// Present under etcd's flags.
     pub(super) etcd: Option<EtcdOnly>,

@@ -342,7 +342,7 @@ impl<K: Copy + Ord> Links<K> {
     }
 
     /// Whether the caller expects another node here, as a new member does that still knows a removed founder.
-    /// It is going to refuse this node, so its call must neither replace a connection nor put off this node's own call.
+    /// Such a caller will refuse this node, so its call must neither replace a connection nor delay this node's call.
     fn is_for_other_node(&self, hello: &Hello) -> bool {
         hello.dialled().is_some_and(|dialled| dialled != self.own)
     }

@@ -1,6 +1,6 @@
 //! The empty file `suspected-copy`, which keeps `witness-claim-after` from acting after a restart (C-383).
 //!
-//! It exists from the time at which a peer refuses a member of a pair until a process of that member is current.
+//! A member of a pair creates the file when a peer refuses it, and removes the file once its process is current.
 
 use std::path::Path;
 

@@ -23,7 +23,7 @@ macro_rules! sabotage {
     };
 }
 
-/// What the hunt knows about a bug.
+/// The invariant and the first seed with which the hunt looks for a bug.
 #[derive(Clone, Copy, Debug)]
 pub struct Hunt {
     /// The beginning of the name of the invariant that the bug violates.

@@ -24,7 +24,7 @@ const STALL: Span = Span::secs(14);
 /// The time from the judgement until the nodes that were down start again.
 const AFTERMATH: Span = Span::millis(300);
 
-/// What happens to the *subject*. Unless a disk stalls, both nodes lose power, and only the subject returns.
+/// The fault of the *subject*. Unless a disk stalls, both nodes lose power, and only the subject returns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Case {
     /// The subject has its latest directory, and must go on alone.

@@ -10,7 +10,7 @@ use protocol::phrases::{self, RefusalFacts};
 pub(in crate::replica) struct ReceivedRefusal {
     /// The refusal as this node shows it.
     pub finding: Finding,
-    /// What this node has to act on (C-38, C-139, C-177).
+    /// The facts on which this node has to act (C-38, C-139, C-177).
     pub facts: RefusalFacts,
 }
 
