@@ -1,5 +1,5 @@
-// The dashboard's scripts share one scope, so TypeScript checks for undefined names instead.
+// TypeScript checks for undefined names instead, because it knows the globals, and the scope that the dashboard's scripts share.
 const { configs } = require("@eslint/js");
 
 const rules = { "no-undef": "off", "no-unused-vars": ["error", { vars: "local" }] };
-module.exports = [configs.recommended, { languageOptions: { sourceType: "script" }, rules }];
+module.exports = [configs.recommended, { rules }, { files: ["**/*.js"], languageOptions: { sourceType: "script" } }];

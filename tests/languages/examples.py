@@ -1,10 +1,10 @@
 #!/usr/bin/env python3
-"""Runs the examples of one language's page against three nodes, under the faults that the page names.
+"""Runs one language's examples against three nodes, under the faults that its page names.
 
 Usage: examples.py RAFTKV LANGUAGE DIRECTORY. `.ci/languages` provides the language's tools. The directory is emptied
 first, and has the examples, their output and the nodes' logs after a failure.
 
-Each code block of the page is either a shell command that installs the library, or a file whose first line names it.
+The examples are copied from docs/clients/examples, and their libraries are installed by the page's shell commands.
 """
 
 import json
@@ -89,20 +89,16 @@ class Page:
 
     def __init__(self, language: str) -> None:
         self.language = language
-        self.unused: set[str] = set()
+        self.suffix = {"python": ".py", "node": ".mjs", "go": ".go"}[language]
+        shutil.copytree(PAGES / "examples" / language, ".", dirs_exist_ok=True)
+        # The other examples import `connect`.
+        self.unused = {file.name for file in Path().glob(f"*{self.suffix}") if file.stem != "connect"}
         for kind, code in blocks((PAGES / f"{language}.md").read_text()):
             if kind == "sh":
                 subprocess.run(["bash", "-ec", code], check=True, stdout=subprocess.DEVNULL)
-                continue
-            name = re.match(r"(?:#|//) ([\w.]+)\n", code)
-            assert name, f"this example has no file name:\n{code}"
-            Path(name[1]).write_text(code)
-            # The other examples import this one.
-            if not name[1].startswith("connect."):
-                self.unused.add(name[1])
 
     def start(self, example: str, *arguments: str) -> Program:
-        file = example + {"python": ".py", "node": ".mjs", "go": ".go"}[self.language]
+        file = example + self.suffix
         self.unused.discard(file)
         if self.language != "go":
             return Program(self.language, file, *arguments)
@@ -299,8 +295,6 @@ def main(program: str, language: str, directory: str) -> None:
     Path(directory, "bin").mkdir(parents=True)
     os.chdir(directory)
     Path("bin/raftkv").symlink_to(program)
-    # npm would otherwise install into a project above this directory.
-    Path("package.json").write_text("{}")
     for name in [name for name in os.environ if name.startswith("RAFTKV_")]:
         del os.environ[name]
     os.environ["PATH"] = f"{os.path.abspath('bin')}:{os.environ['PATH']}"
