@@ -92,7 +92,7 @@ pub const LARGE_PEER_FRAME_BYTES_MAX: usize = LARGE_COMMAND_BYTES_MAX + 64 * 102
 
 // Snapshots, backups and archives.
 
-/// Minimum bytes of applied entries before a snapshot is due. A large state needs more (D-51).
+/// Minimum bytes of applied entries before a snapshot is due. A large state needs more.
 pub const SNAPSHOT_LOG_BYTES: SizeLimits = SizeLimits { min: 4 << 10, default: 64 << 20, max: 1 << 40 };
 
 // The raft thread and the log.

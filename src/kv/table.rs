@@ -9,6 +9,10 @@
 //!
 //! Each row is stored once, in a leaf or in a branch. Every node has at least [`ROWS_MIN`] rows, except for the last
 //! node of each level. Ids and deadlines mostly ascend, so that node is split unevenly, which leaves full nodes behind.
+//!
+//! The standard library's trees use the global allocator, which neither counts their memory nor returns it. With them,
+//! 8 MiB of keys take 107 MiB once 19 of 20 keys have expired. The skip list would also do, but these tables have no
+//! concurrent readers, and a write in a session would then need a second search and a new version.
 
 #[cfg(all(test, not(loom)))]
 mod tests;

@@ -1,4 +1,7 @@
 //! Read buffers: heap blocks in a few sizes, allocated within a budget.
+//!
+//! The budget counts the buffers in use, not mapped memory. Otherwise a client could keep one small buffer busy in
+//! every span, and no other client could get a larger one.
 
 use std::fmt;
 use std::ops::Deref;

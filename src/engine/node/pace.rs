@@ -1,10 +1,14 @@
-//! The speed of snapshot work, which must not take disk and network bandwidth from the log (D-6).
+//! The speed of snapshot work, which must not take disk and network bandwidth from the log.
 //!
 //! Unless the operator sets a fixed rate, the rate adapts once per measuring window. It rises while the log's syncs are about as fast as they
 //! were before the work began, and halves when they are slower. It never falls so low that the log outruns the snapshot.
 //!
 //! A sync of the log waits for the whole write or truncation that is before it, so the rate alone does not bound its
-//! delay. Those calls are therefore as small as the rate allows ([`PieceSize`], D-60).
+//! delay. Those calls are therefore as small as the rate allows ([`PieceSize`]).
+//!
+//! The p99.9 latency of updates rises 5.6-fold at a fixed 64 MiB/s, and 1.3-fold at 16 MiB/s. On ext4 mounted with
+//! `discard`, a sync takes 0.25 ms alone, 0.5 ms beside a write of 128 KiB, 1.9 ms beside one of 512 KiB, and 1 ms for
+//! each MiB that a removal frees. Only syncs are observed, so on a slow link a transfer competes with replication.
 
 use base::disk::PAGE_BYTES;
 use base::time::{Span, Time};

@@ -8,6 +8,9 @@
 //! A chore is skipped only if it would repeat its last result. Every input therefore makes the chores due, except the
 //! few that [`is_routine`] lists, and so does every step of a batch that changes the store. A plan also has an end,
 //! which limits the harm of a change that nobody has reported. That end is no timer, so it wakes no idle node.
+//!
+//! One memory plan for several writes would save more. But its limits would lag behind the store, and the simulator
+//! could no longer check that it equals a new plan.
 
 use base::time::Time;
 use protocol::message::Message;

@@ -3,7 +3,10 @@
 //! The file of an obsolete segment is reused if there is one (`recycle.rs`). A new file is filled with zeroes in small steps, 1.5 times as fast as
 //! the log fills its current segment, so that no sync of the log waits long for the zeroes. Because the blocks are already written, later
 //! syncs need not update the file's extents. When group commits are large, the zeroes cost more than they save, so the blocks are allocated
-//! but not written (D-2).
+//! but not written.
+//!
+//! Without zeroes, throughput with small groups is 0.90 times as high, but that of puts of 16 KiB 1.21 times. Filling a
+//! whole segment at once raises the p99 of puts from 9.5 to 14.4 ms.
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -259,7 +262,8 @@ impl Preparer {
     }
 
     /// Replaces `active`, which must be synced, with the next segment. The old segment is later dropped from the page cache. Its pages are not
-    /// needed, because the leader keeps the entries that followers still lack in its own memory (D-5).
+    /// needed, because the leader keeps the entries that followers still lack in its own memory.
+    /// Without direct I/O, four seconds of puts then leave 74 MB in the cache instead of 567 MB, for 1 % of the CPU time.
     pub(super) fn take_over(&self, active: &mut Active, item_bytes: u64) -> Result<(), WalError> {
         let mut next = self.lock();
         let taken = self.take_from(&mut next, item_bytes)?;

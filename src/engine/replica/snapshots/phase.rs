@@ -1,4 +1,4 @@
-//! Shifts a voter's snapshots in time, so that a majority is not writing one at once (C-275, D-60).
+//! Shifts a voter's snapshots in time, so that a majority is not writing one at once (C-275).
 //!
 //! The schedule depends only on the log, so all nodes would take their snapshots together. Instead, each node runs a
 //! *clock* that the applied entries advance, by one lap per period of the schedule. All clocks agree without a message,
@@ -16,6 +16,8 @@
 //!
 //! A node that starts from a snapshot does not know the clock, and so keeps the phase that it has. It learns the clock
 //! at the next *anchor*: an index that is a multiple of a large power of two, at which all clocks restart from 0.
+//!
+//! The turns are derived from the log because a message would need a new feature level.
 
 use protocol::configuration::Configuration;
 use protocol::{Index, NodeId};

@@ -1,7 +1,15 @@
-//! Decides when a snapshot is due, by the time that it would save the next start (D-51).
+//! Decides when a snapshot is due, by the time that it would save the next start.
 //!
 //! A start loads the newest snapshot and replays the entries after it. Both costs are measured in bytes of state that
 //! load in the same time.
+//!
+//! Inserts grow the log and the state alike, so a rule that compared only their sizes would replay millions of small
+//! entries. With small values and a large state, a busy node's snapshots write about four times as many bytes as its
+//! log. A login or change of users is slow to replay, and counts with the size of their table.
+//!
+//! An idle node takes its snapshot at a quarter of the threshold. Lease renewals must count as idle, so a steady light
+//! load does too. A smaller share would wear the disk: at a sixteenth, 40 writes a second on a store of 1 GB cost 19
+//! bytes on disk for each byte.
 
 use std::ops::AddAssign;
 

@@ -2,6 +2,9 @@
 //!
 //! Ciphertext passes through one buffer per thread, and plaintext goes into the caller's buffer. A connection buffers bytes itself
 //! only while a record is incomplete, or while the caller's buffer or the socket is full.
+//!
+//! The buffered API would queue data where it escapes the limit on requests in flight (C-26). Sessions are not resumed,
+//! so that every connection is checked against the current revocation lists.
 
 use std::cell::RefCell;
 use std::io::{self, ErrorKind, IoSlice, Read as _, Write as _};
