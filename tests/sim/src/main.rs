@@ -50,25 +50,32 @@ struct Args {
     /// Run short seeds whose clocks stall beyond the read lease's margin. Stale reads are expected.
     #[arg(long, conflicts_with_all = ["beyond", "increments"])]
     bad_clocks: bool,
-    /// Make disks and links slow for a long time, without other faults, and check the progress meanwhile.
+    /// Make disks and links slow for a long time, without other faults, and check the progress meanwhile. A sync takes
+    /// up to ten election timeouts.
     #[arg(long, conflicts_with_all = ["beyond", "bad_clocks", "deployments", "increments"])]
     slow: bool,
-    /// Run short seeds in which nodes are replaced by copies that lack the end of their logs.
+    /// Run short seeds in which nodes are replaced by copies that lack the end of their logs. The members do not
+    /// change.
     #[arg(long, conflicts_with_all = ["beyond", "bad_clocks", "deployments", "increments", "slow"])]
     file_copies: bool,
-    /// Run short seeds in which some entries take long to apply, while clients renew and close leases.
+    /// Run short seeds in which some entries take long to apply, while clients renew and close leases. Each slice of
+    /// an entry takes 10 to 60 ms, and each renewal must get the result of its own entry.
     #[arg(long, conflicts_with_all = ["beyond", "bad_clocks", "deployments", "increments", "slow", "file_copies"])]
     long_entries: bool,
-    /// Give one node a higher leader priority and a lasting trouble, and count the elections.
+    /// Give one node a higher leader priority and a lasting trouble, and count the elections. A node that can serve
+    /// must lead in the end.
     #[arg(long, conflicts_with_all = ["beyond", "bad_clocks", "deployments", "increments", "slow", "file_copies", "long_entries"])]
     priorities: bool,
-    /// Stop all nodes for seconds at times, set one wall clock wrong, and let the TTLs of keys count the outages.
+    /// Stop all nodes for seconds at times, set one wall clock wrong, and let the TTLs of keys count the outages. Their
+    /// time must never gain on true time.
     #[arg(long, conflicts_with_all = ["beyond", "bad_clocks", "deployments", "increments", "slow", "file_copies", "long_entries", "priorities", "pair"])]
     outages: bool,
-    /// Run short seeds of two voters and a witness.
+    /// Run short seeds of two voters and a witness. The bucket delays and loses requests, is emptied, or ignores the
+    /// condition, and an operator replaces and removes it. These faults follow from the seed, so --shrink keeps them.
     #[arg(long, conflicts_with_all = ["beyond", "bad_clocks", "deployments", "increments", "slow", "file_copies", "long_entries", "priorities"])]
     pair: bool,
-    /// Simulate a deployer that manages nodes under etcd's flags, instead of clients.
+    /// Simulate a deployer that manages nodes under etcd's flags, instead of clients. The faults are the usual ones,
+    /// except for bit rot, misdirected writes, copies and reverted machines. The deployer has its own rollbacks.
     #[arg(long, conflicts_with_all = ["increments", "short", "beyond", "bad_clocks", "scenario"])]
     deployments: bool,
     /// The set of actions that the deployer favours in a single seed, as a test's failure gives it.

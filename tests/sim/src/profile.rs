@@ -148,7 +148,7 @@ pub struct Profile {
 const SLEEPER: Span = Span::secs(480);
 /// The timeout of a lease renewal in runs with frozen leaders.
 pub const KEEP_ALIVE_WAIT: Span = Span::secs(6);
-/// The longest clock stall that the read lease's safety margin tolerates when clocks also drift by 5 % (docs/concepts/guarantees.md).
+/// The longest clock stall that the read lease's safety margin tolerates when clocks also drift by 5 % (C-14).
 pub const STALL_WITHIN_MARGIN: Span = Span::millis(6);
 
 impl Profile {

@@ -1,4 +1,7 @@
 //! Renders the node's metrics under etcd's names, for the etcd port (C-124). The front end adds those of its calls.
+//!
+//! Only a leader measures round trips, and Lock and Campaign calls are not timed. Puts and deletes count the keys that
+//! the node has changed through any port, and ranges the Range calls that it has answered.
 
 use std::fmt::Write as _;
 

@@ -4,6 +4,8 @@
 //! survivor, which must stop the pair until the latest disk is back. The rules do not cover a machine that is reverted
 //! together with its memory, because its process is still current. A *revert* here hides the restart from the start
 //! history (C-78), but begins a new process.
+//!
+//! A copy of a sole voter whose next epoch is unknown to the bucket is left out too, because C-388 does not cover it.
 
 use base::disk::VirtualDisk;
 use base::time::{Span, Time};

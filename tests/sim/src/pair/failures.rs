@@ -1,4 +1,7 @@
 //! One failure at a time, each of a pair that tolerates one. Writes must resume in time.
+//!
+//! Every eighth seed is of this kind. A member must lead alone within five election timeouts, or 5 s more for a hung
+//! disk.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,8 @@
 //! A site without an operator, whose nodes have the setting `witness-claim-after` (C-383). One case follows another,
 //! each on a pair that tolerates a failure. Clients write meanwhile, so the oracle rejects a leader that lacks a write.
+//!
+//! Every eighth seed is of this kind. Both members lose power, and the one that returns must go on alone, unless it is
+//! a known copy or a sole voter, or the ticket is taken. The disks of one or both members also stall.
 
 use base::disk::{Disk, VirtualDisk};
 use base::time::{Span, Time};
