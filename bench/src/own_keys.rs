@@ -6,7 +6,8 @@
 use std::io;
 use std::time::Duration;
 
-use client::{Client, Completion, ScanOptions, Settings, Submission, Token};
+use client::internal::{Completion, ScanOptions, Submission, Token};
+use client::{Client, Settings};
 use generator::load::Prefix;
 use generator::progress::{Progress, Whole};
 use generator::random::Random;

@@ -99,16 +99,19 @@ impl SessionId {
 
     /// Returns the id of a single-write session that starts after `revision` is committed. Several sessions can share this id, and are
     /// distinguished by their random sequence numbers.
+    #[doc(hidden)]
     pub fn single(revision: Index) -> Self {
         Self(Self::SINGLE | revision.0)
     }
 
     /// Returns whether this is the id of a single-write session.
+    #[doc(hidden)]
     pub fn is_single(self) -> bool {
         self.0 & Self::SINGLE != 0
     }
 
     /// The revision at which the session began.
+    #[doc(hidden)]
     pub fn revision(self) -> Index {
         Index(self.0 & !Self::SINGLE)
     }

@@ -307,6 +307,7 @@ impl Expiry {
     }
 
     /// Returns the name of the lease that owns the key, or 0 if the key has no named lease.
+    #[doc(hidden)]
     pub fn lease_name(self) -> u64 {
         match self {
             Self::Named { name, .. } => name,

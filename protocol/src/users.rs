@@ -110,7 +110,7 @@ pub fn is_name(name: &str) -> bool {
 impl UserChange<'_> {
     pub(crate) fn sets_bcrypt_password(&self) -> bool {
         let (UserAction::Add(Some(hash)) | UserAction::SetPassword(Some(hash))) = self.action else { return false };
-        PasswordHash::from_bytes(hash).is_some_and(|hash| hash.to_bcrypt().is_some())
+        PasswordHash::from_bytes(hash).is_some_and(|hash| hash.is_bcrypt())
     }
 }
 

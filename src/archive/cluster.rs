@@ -5,8 +5,11 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use client::{Access, Cause, Client, FetchError, Reason, Role, ScanOptions, Settings, SnapshotFetch, SnapshotFile};
+use client::admin::{FetchError, SnapshotFetch, SnapshotFile};
+use client::internal::ScanOptions;
+use client::{Access, Cause, Client, Reason, Settings};
 use protocol::log_fetch::{LogFetch, LogPage};
+use protocol::reply::Role;
 use protocol::{Chain, ClusterId, Index, Term};
 
 use crate::Error;
@@ -276,7 +279,7 @@ impl Node for RemoteNode {
 
     fn open_snapshot(&mut self, at_least: Index) -> Result<Index, Error> {
         while self.snapshot_index()? < at_least {
-            match self.client.take_snapshot(Some(&self.address)) {
+            match self.client.admin().take_snapshot(Some(&self.address)) {
                 Ok(taken) if taken.last.index >= at_least => break,
                 Ok(_) => return Err(Error::Cluster(format!("the node at {} is behind", self.address))),
                 // The node goes on writing the snapshot.

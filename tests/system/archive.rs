@@ -4,7 +4,8 @@ use std::fs::File;
 use std::process::Command;
 use std::time::Instant;
 
-use client::{FetchError, Index, SnapshotFetch};
+use client::Index;
+use client::admin::{FetchError, SnapshotFetch};
 use protocol::log_fetch::LogFetch;
 use protocol::snapshot::GoneReason;
 use rustix::fs::{CWD, RenameFlags, renameat_with};

@@ -10,7 +10,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 
-use client::{Client, ScanOptions, Settings};
+use client::internal::ScanOptions;
+use client::{Client, Settings};
 use protocol::request::ReadMode;
 use serde_json::Value;
 use testkit::wait_for;

@@ -98,7 +98,7 @@ fn is_final(reply: &OwnedReply) -> bool {
 }
 
 fn no_session() -> Number {
-    Number { cluster: client::ClusterId(0), session: SessionId(0), sequence: Sequence(0) }
+    Number { cluster: protocol::ClusterId(0), session: SessionId(0), sequence: Sequence(0) }
 }
 
 fn open_session(addresses: &[String]) -> SessionId {
@@ -178,7 +178,7 @@ impl Incrementer {
         }
         let wire = self.wires.get_mut(&node).expect("just opened");
         self.requests += 1;
-        let number = Number { cluster: client::ClusterId(0), session: self.session, sequence: Sequence(sequence) };
+        let number = Number { cluster: protocol::ClusterId(0), session: self.session, sequence: Sequence(sequence) };
         let sent = wire.send(sequence, number, Command::Increment { key: self.key, by: 1 });
         if sent.is_none() {
             self.wires.remove(&node);
@@ -271,7 +271,7 @@ fn a_copy_after_a_leader_change_and_a_restart_of_all_gets_the_first_answer_t93()
     let mut cluster = Cluster::start("copies", 3);
     let addresses = addresses(&cluster);
     let session = open_session(&addresses);
-    let number = |sequence| Number { cluster: client::ClusterId(0), session, sequence: Sequence(sequence) };
+    let number = |sequence| Number { cluster: protocol::ClusterId(0), session, sequence: Sequence(sequence) };
     let add = Command::Increment { key: b"k", by: 5 };
     let first = ask(&addresses, number(1), add);
     let refused = ask(&addresses, number(2), Command::Put { key: b"k", value: b"no" });
@@ -301,7 +301,7 @@ fn a_request_sent_repeatedly_to_every_node_is_executed_once_t94() {
     let cluster = Cluster::start("circles", 3);
     let addresses = addresses(&cluster);
     let session = open_session(&addresses);
-    let number = Number { cluster: client::ClusterId(0), session, sequence: Sequence(1) };
+    let number = Number { cluster: protocol::ClusterId(0), session, sequence: Sequence(1) };
     let mut answers = Vec::new();
     for address in addresses.iter().cycle().take(30) {
         let mut wire = Wire::open(address).expect("it runs");
@@ -327,7 +327,7 @@ fn outcome_reports_a_requests_result_and_never_is_final_c24() {
     let cluster = Cluster::start("outcome", 3);
     let addresses = addresses(&cluster);
     let session = open_session(&addresses);
-    let number = |sequence| Number { cluster: client::ClusterId(0), session, sequence: Sequence(sequence) };
+    let number = |sequence| Number { cluster: protocol::ClusterId(0), session, sequence: Sequence(sequence) };
     let add = Command::Increment { key: b"k", by: 7 };
     ask(&addresses, number(1), add);
     let outcome = |sequence: u64| {
@@ -373,7 +373,7 @@ fn a_single_write_is_executed_once_across_a_snapshot_and_a_restart_c53() {
         _ => None,
     });
     let (number, add) = (
-        Number { cluster: client::ClusterId(0), session, sequence: Sequence(u64::MAX) },
+        Number { cluster: protocol::ClusterId(0), session, sequence: Sequence(u64::MAX) },
         Command::Increment { key: b"k", by: 7 },
     );
     let first = ask(&addresses, number, add);

@@ -1,10 +1,11 @@
 //! History with real processes: the commands for users, restarts and transfers, the size limit, and the removal of a large range.
 
-use client::{
-    Action, Event, HistoryAction, Index, RangeRead, ReadMode, Reason, ScanOptions, Start, Step, StepResult,
-    TransactionBuilder, Watch, WatchOptions,
-};
+use client::internal::ScanOptions;
+use client::{Event, Index, Reason, Start, Watch, WatchOptions};
 use kv::limits::SLICE_KEYS;
+use protocol::history::HistoryAction;
+use protocol::request::ReadMode;
+use protocol::transaction::{Action, RangeRead, Step, StepResult, TransactionBuilder};
 use serde_json::Value;
 use testkit::wait_for;
 

@@ -185,13 +185,13 @@ fn damage_of_the_last_acknowledged_entry_heals_c34() {
     client.put(b"k", VALUE.as_bytes()).expect("it is written");
     let node = (cluster.wait_for_leader() + 1) % 3;
     wait_for(LONG, "the leader has the node's acknowledgement", || {
-        let members = client.members(&cluster.ports.client(cluster.leader()?)).ok()?;
+        let members = client.admin().members(&cluster.ports.client(cluster.leader()?)).ok()?;
         (members.members[node].matched? >= client.get(b"k").ok()??.revision).then_some(())
     });
     // A new leader would not know of the acknowledgement, and would repair the log normally.
     let mut disk_and_term = |cluster: &Cluster| {
         let address = cluster.ports.client(cluster.wait_for_leader());
-        let disk = client.members(&address).expect("an answer").members[node].member.incarnation;
+        let disk = client.admin().members(&address).expect("an answer").members[node].member.incarnation;
         (disk, client.status_of(&address).expect("an answer").term)
     };
     let before = disk_and_term(&cluster);

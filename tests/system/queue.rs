@@ -3,7 +3,9 @@
 use std::io::Write as _;
 use std::time::{Duration, Instant};
 
-use client::{Command, Lease, Queue, Request, Settings};
+use client::{Lease, Queue, Settings};
+use protocol::command::Command;
+use protocol::request::Request;
 use testkit::wait_for;
 
 use crate::harness::{Cluster, LONG, Proxy, raw};

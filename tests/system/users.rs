@@ -4,10 +4,13 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::time::Duration;
 
-use client::{Access, Client, Command, LogLevel, Reason, Reply, Request, Settings, SnapshotFetch, Start, Status};
+use client::admin::SnapshotFetch;
+use client::{Access, Client, Reason, Settings, Start, Status};
+use protocol::command::Command;
 use protocol::members::{MemberAction, MemberChange};
 use protocol::password::Password;
-use protocol::request::{Scan, ViewId};
+use protocol::reply::Reply;
+use protocol::request::{LogLevel, Request, Scan, ViewId};
 use protocol::users::Rights;
 use protocol::watch::Watch;
 use protocol::{ClusterId, Group, Incarnation, Index, Kind, NodeId, RequestId, SessionId};
@@ -39,13 +42,13 @@ fn restrict(cluster: Cluster) -> (Cluster, Client) {
     cluster.wait_caught_up();
     let mut anybody = client(&cluster.endpoints(), Access::default());
     for user in USERS {
-        anybody.add_user(user, Some(PASSWORD.as_bytes())).expect("the user is new");
+        anybody.admin().add_user(user, Some(PASSWORD.as_bytes())).expect("the user is new");
     }
     for (rights, user) in Rights::NAMED {
-        anybody.grant(user, rights, if user == "admin" { b"" } else { b"k/" }).expect("the user is there");
+        anybody.admin().grant(user, rights, if user == "admin" { b"" } else { b"k/" }).expect("the user is there");
     }
     anybody.put(b"k/canary-key", b"canary-value").expect("users lock nobody out");
-    anybody.revoke("default", Rights::ALL, b"").expect("there is another administrator");
+    anybody.admin().revoke("default", Rights::ALL, b"").expect("there is another administrator");
     let admin = client(&cluster.endpoints(), login("admin"));
     (cluster, admin)
 }
@@ -126,18 +129,18 @@ fn every_kind_of_request_with_every_permission_c61() {
         sign(fetch.and_then(|mut fetch| fetch.log(&protocol::log_fetch::LogFetch::default())).is_ok())
     };
     assert_eq!(callers().map(reads_log).collect::<String>(), "----+");
-    let seen = |user| client(&address, login(user)).users().expect("anybody may ask").users.len();
+    let seen = |user| client(&address, login(user)).admin().users().expect("anybody may ask").users.len();
     assert_eq!(["read", "admin"].map(seen), [2, 5]);
 }
 
 #[test]
 fn a_backup_ends_with_its_permission_c59() {
     let (cluster, mut admin) = restricted("users-fetch", 1);
-    admin.grant("read", Rights::ADMIN, b"").expect("granted");
-    admin.take_snapshot(None).expect("taken");
+    admin.admin().grant("read", Rights::ADMIN, b"").expect("granted");
+    admin.admin().take_snapshot(None).expect("taken");
     let mut fetch = SnapshotFetch::open_with(&cluster.ports.client(0), &login("read"), LONG).expect("logged in");
     let file = fetch.describe(Index(0)).expect("permitted");
-    admin.revoke("read", Rights::ADMIN, b"").expect("revoked");
+    admin.admin().revoke("read", Rights::ADMIN, b"").expect("revoked");
     assert!(fetch.read(&file, 0).is_err());
 }
 
@@ -146,20 +149,21 @@ fn a_backup_ends_with_its_permission_c59() {
 fn watches_renewals_and_backups_outlast_a_new_password_but_not_their_permission_or_login_c62() {
     type Change = fn(&mut Client, &str) -> Result<client::Written, client::Error>;
     let changes: [(&str, Change, bool); 4] = [
-        ("rotated", |admin, user| admin.set_password(user, Some(b"another-password")), true),
-        ("demoted", |admin, user| admin.revoke(user, Rights::ALL, b""), false),
-        ("cleared", |admin, user| admin.set_password(user, None), false),
-        ("removed", |admin, user| admin.remove_user(user), false),
+        ("rotated", |admin, user| admin.admin().set_password(user, Some(b"another-password")), true),
+        ("demoted", |admin, user| admin.admin().revoke(user, Rights::ALL, b""), false),
+        ("cleared", |admin, user| admin.admin().set_password(user, None), false),
+        ("removed", |admin, user| admin.admin().remove_user(user), false),
     ];
     let (cluster, mut admin) = restricted("users-long", 1);
     let address = cluster.ports.client(0);
-    admin.take_snapshot(None).expect("taken");
+    admin.admin().take_snapshot(None).expect("taken");
     let send = |stream: &mut TcpStream, request: &Request<'_>| stream.write_all(&encoded(2, request)).expect("sent");
     let is_served = |stream: &mut TcpStream| answer(stream) == Some((Status::Ok, Reason::None));
     for (user, change, goes_on) in changes {
         admin
+            .admin()
             .add_user(user, Some(PASSWORD.as_bytes()))
-            .and_then(|_| admin.grant(user, Rights::ALL, b""))
+            .and_then(|_| admin.admin().grant(user, Rights::ALL, b""))
             .expect("added");
         let [mut watch, mut renewals] = [(); 2].map(|()| {
             let mut stream = greeted(&address);
@@ -263,7 +267,10 @@ fn users_are_in_backups_and_the_local_socket_restores_access_c60() {
             .map_err(|error| error.reason)
     };
     assert_eq!(read(), Err(Reason::Denied));
-    client(&socket(&new), Access::default()).grant("default", Rights::READ, b"k/").expect("the socket administers");
+    client(&socket(&new), Access::default())
+        .admin()
+        .grant("default", Rights::READ, b"k/")
+        .expect("the socket administers");
     assert_eq!(read(), Ok(true));
 }
 
@@ -283,13 +290,13 @@ fn pages_need_a_user_actions_are_audited_and_no_secret_shows_c63_c64() {
     }
     let errors = [
         client(&address, login(PASSWORD)).get(b"k/canary-key").map(drop),
-        client(&address, login("read")).remove_user("write").map(drop),
-        client(&address, login("read")).take_snapshot(None).map(drop),
+        client(&address, login("read")).admin().remove_user("write").map(drop),
+        client(&address, login("read")).admin().take_snapshot(None).map(drop),
     ];
     assert!(errors.iter().all(Result::is_err));
     admin.log_level(&address, LogLevel::Change("error")).expect("changed");
-    let revision = admin.grant("read", Rights::WRITE, b"p/\n").expect("granted").revision;
-    admin.take_snapshot(None).expect("taken");
+    let revision = admin.admin().grant("read", Rights::WRITE, b"p/\n").expect("granted").revision;
+    admin.admin().take_snapshot(None).expect("taken");
     cluster.stop(0, LONG);
     let log = cluster.log(0);
     for (user, rest) in [
@@ -335,7 +342,7 @@ fn a_long_running_command_reads_a_renewed_password_when_it_reconnects() {
     wait_for(LONG, "the first value", || has_printed("canary-value"));
 
     std::fs::write(&password, "another-password").expect("a file");
-    admin.set_password("read", Some(b"another-password")).expect("the user is there");
+    admin.admin().set_password("read", Some(b"another-password")).expect("the user is there");
     cluster.restart(0);
     wait_for(LONG, "a write", || admin.update(b"k/canary-key", b"later-value").ok());
     wait_for(LONG, "the later value", || has_printed("later-value"));

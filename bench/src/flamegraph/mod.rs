@@ -8,7 +8,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Output, Stdio};
 
-use client::{Client, NodeReport, Settings};
+use client::internal::NodeReport;
+use client::{Client, Settings};
 use generator::machine::process::Monitored;
 use net::resolve;
 use protocol::NodeId;
@@ -105,7 +106,8 @@ fn process(wanted: Option<u32>, environment: &Environment) -> io::Result<Sampled
         io::Error::other(format!("{what} answers at {}", endpoints.join(", ")))
     })?;
     // The process is found by its client port, also if it was reached through its socket.
-    let own = status.members.iter().find(|member| member.id == status.id && client::socket_path(address).is_some());
+    let own =
+        status.members.iter().find(|member| member.id == status.id && client::internal::socket_path(address).is_some());
     let address = own.map_or(*address, |member| &member.client_address);
     match Monitored::listening(&[resolve(address)?]).pids() {
         [pid, ..] => Ok(Sampled { id: status.id, role: name_of(status.role), pid: *pid }),

@@ -8,7 +8,8 @@ use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use client::{Cause, Client, ScanOptions, Settings};
+use client::internal::ScanOptions;
+use client::{Cause, Client, Settings};
 use etcd_wire::messages::MoveLeaderRequest;
 use generator::load::watchers::{Port, Watchers};
 use generator::load::{Target, probe};
@@ -266,7 +267,7 @@ impl Cluster {
     pub(crate) fn transfer(&self, leader: usize) -> io::Result<()> {
         if self.peer == Peer::Raftkv {
             let mut client = Client::new(Settings::new(vec![self.native.endpoints[leader].clone()]))?;
-            return client.lead(None).map(drop).map_err(|error| io::Error::other(error.to_string()));
+            return client.admin().lead(None).map(drop).map_err(|error| io::Error::other(error.to_string()));
         }
         let next = self.caller(leader + 1)?.status()?.id;
         let encode = &mut |out: &mut Vec<u8>| {
@@ -288,7 +289,7 @@ impl Cluster {
         let mut client = self.client()?;
         let start = Instant::now();
         loop {
-            match client.take_snapshot(None) {
+            match client.admin().take_snapshot(None) {
                 Ok(taken) => return Ok(taken.bytes),
                 Err(error) if is_temporary(&error) && start.elapsed() < STATE_TIMEOUT => {
                     std::thread::sleep(SNAPSHOT_PAUSE)

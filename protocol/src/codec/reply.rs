@@ -65,6 +65,7 @@ pub(super) const KEY_END_BYTES: usize = 24;
 
 impl Status {
     /// All statuses.
+    #[doc(hidden)]
     pub const ALL: [Self; 12] = [
         Self::Ok,
         Self::Created,
@@ -81,6 +82,7 @@ impl Status {
     ];
 
     /// Returns the status with this number. An unknown number is an error, because a client that guessed could mistake a failure for success.
+    #[doc(hidden)]
     pub fn from_wire(number: u16) -> Result<Self, DecodeError> {
         let known = Self::ALL.into_iter().find(|status| *status as u16 == number);
         known.ok_or(DecodeError::Value { field: "status", value: number.into() })
@@ -89,6 +91,7 @@ impl Status {
 
 impl Reason {
     /// All reasons except [`Reason::Other`].
+    #[doc(hidden)]
     pub const ALL: [Self; 51] = [
         Self::None,
         Self::NotLeader,
@@ -144,6 +147,7 @@ impl Reason {
     ];
 
     /// Returns the reason with this number, or [`Reason::Other`] if the number is unknown. The status and effect are enough to handle such a reply.
+    #[doc(hidden)]
     pub fn from_wire(number: u16) -> Self {
         Self::ALL.get(usize::from(number)).copied().unwrap_or(Self::Other)
     }
@@ -151,6 +155,7 @@ impl Reason {
 
 impl Effect {
     /// Returns the effect with this number. An unknown number becomes [`Effect::Unknown`], which is always safe to assume.
+    #[doc(hidden)]
     pub fn from_wire(number: u8) -> Self {
         match number {
             0 => Self::None,
@@ -333,12 +338,14 @@ impl<'a> ReplyBody<'a> {
 
 impl KeyExpiry {
     /// Appends this expiry to a reply's trailer, for the key at `position` in the page.
+    #[doc(hidden)]
     pub fn add_to_page(&self, position: u32, trailer: &mut Vec<u8>) {
         trailer.put_u32_le(position);
         self.encode(trailer);
     }
 
     /// Decodes a reply's trailer into one expiry per key, for a page with `keys` keys.
+    #[doc(hidden)]
     pub fn of_page(keys: usize, trailer: &[u8]) -> Result<Vec<Self>, DecodeError> {
         let (mut ends, mut fields) = (vec![Self { ends: Expiry::Never, left_ms: 0 }; keys], Fields::new(trailer));
         while !fields.rest().is_empty() {

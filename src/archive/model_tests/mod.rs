@@ -417,8 +417,9 @@ fn the_history_of_an_archive_is_that_of_the_model_despite_compactions_c194() {
                 .differences(&[Span { after: Index(after), up_to: Index(up_to), ..span }])
                 .expect("compared")
                 .remove(0);
-            let side =
-                |side: &client::PastKey| side.value.as_ref().map(|(entry, _)| (entry.value.clone(), entry.revision));
+            let side = |side: &client::internal::PastKey| {
+                side.value.as_ref().map(|(entry, _)| (entry.value.clone(), entry.revision))
+            };
             let found =
                 found.first().map(|each| (side(&each.before), side(&each.after), each.after.since.0, each.latest.0));
             let since = changes(key, after, up_to).next();

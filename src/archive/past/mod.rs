@@ -11,12 +11,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use backup_reader::{BackupError, BackupReader, KeyDifference, KeyVersions, VisitKey};
-use client::{Access, ClusterId, Entry, Expiry, KeyExpiry, PastKey, Removal, Settings, Version};
-use kv::{Versioned, ViewPinned, expiry_at, upper_bound};
+use client::internal::{PastKey, owned};
+use client::{Access, Expiry, KeyExpiry, Removal, Settings, Version};
+use kv::{ViewPinned, expiry_at, upper_bound};
 use notation::{Dated, Point};
 use protocol::timeline::{RevisionPage, RevisionSummary, Span, Stamp};
 use protocol::watch::{Change, Happened};
-use protocol::{Index, LogTime};
+use protocol::{ClusterId, Index, LogTime};
 
 use crate::cluster::Remote;
 use crate::line::Line;
@@ -130,7 +131,7 @@ impl Queries {
     ) -> Result<(), Error> {
         let mut at_start = Vec::new();
         self.past.state(after, &mut |state, _, _| {
-            at_start = keys.iter().map(|wanted| state.get(wanted.key).map(owned)).collect()
+            at_start = keys.iter().map(|wanted| state.get(wanted.key).as_ref().map(owned)).collect()
         })?;
         let up_to = keys.iter().map(|wanted| wanted.last).fold(after, Index::max);
         self.past.changes(after, up_to, &mut |Change { key, what }, _, stamp| {
@@ -172,7 +173,8 @@ impl Queries {
                 let key_time = log_time.with_downtime(downtime_ms);
                 for KeyDifference { key, before, after, .. } in found[position].values_mut() {
                     let side = if is_after { after } else { before };
-                    side.value = state.found(key).map(|found| (owned(found.versioned), reported(found.ends, key_time)));
+                    side.value =
+                        state.found(key).map(|found| (owned(&found.versioned), reported(found.ends, key_time)));
                     side.since = side.value.as_ref().map_or(side.since, |(entry, _)| entry.revision);
                 }
             })?;
@@ -222,7 +224,7 @@ impl BackupReader for Queries {
                 .with_expiry()
                 .take_while(|(item, _)| upper_bound(to).is_none_or(|to| item.key < to));
             let _ = keys.all(|(item, expiry)| {
-                visit(item.key, owned(item.versioned), reported(expiry, log_time.with_downtime(downtime_ms)))
+                visit(item.key, owned(&item.versioned), reported(expiry, log_time.with_downtime(downtime_ms)))
             });
         })?;
         Ok(())
@@ -309,13 +311,9 @@ fn reported(ends: Expiry, key_time: LogTime) -> KeyExpiry {
     expiry_at(ends.lease().map_or(ends, Expiry::With), key_time)
 }
 
-fn owned(Versioned { value, revision, create_revision, version }: Versioned<'_>) -> Entry {
-    Entry { value: value.to_vec(), revision, create_revision, version }
-}
-
 fn version(what: Happened<'_>) -> Version {
     let why = match what {
-        Happened::Written(versioned) => return Version::Written(owned(versioned)),
+        Happened::Written(versioned) => return Version::Written(owned(&versioned)),
         Happened::Expired(_) => Removal::Expired,
         Happened::OwnerEnded(_) => Removal::OwnerEnded,
         _ => Removal::Asked,

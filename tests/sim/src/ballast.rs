@@ -4,7 +4,7 @@
 //! The clients overwrite the ballast in every second period. In the periods between, they either remove it or rest.
 
 use base::time::Span;
-use client::machine::Time;
+use client::internal::machine::Time;
 use protocol::command::{Command, Operation};
 use protocol::transaction::{Step, TransactionBuilder};
 

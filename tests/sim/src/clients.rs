@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use client::machine::{
+use client::internal::machine::{
     Action, ConnectionId, EndpointId, Input, Kind, Machine, Number, OperationResult, Settings, Span, Time, Token,
 };
 use kv::{Fate, limits};

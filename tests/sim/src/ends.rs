@@ -1,7 +1,7 @@
 //! The workload and checks for keys with a TTL or a lease (C-48, C-50, C-52). The workload has its own key range. Every answer is
 //! compared with the model, which applies the log, and is recorded for the linearizability checkers.
 
-use client::machine::Time;
+use client::internal::machine::Time;
 use protocol::command::{Command, Leases as Kept, Operation as Change};
 use protocol::reply::{Reply, ReplyBody};
 use protocol::transaction::{Condition, Step, TransactionBuilder, TransactionResult, Ttl};

@@ -1,7 +1,7 @@
 //! A client of the history (C-80 to C-86). It turns history on, sometimes compacts it or turns it off, removes ranges of its own keys, and reads
 //! past revisions of all keys. Every answer is compared with the model.
 
-use client::machine::{ConnectionId, EndpointId, Time};
+use client::internal::machine::{ConnectionId, EndpointId, Time};
 use kv::limits::PAGE_BYTES_MAX;
 use kv::{Outcome, Refusal};
 use protocol::command::{Command, Operation};

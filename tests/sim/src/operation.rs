@@ -1,6 +1,6 @@
 //! One client operation: its request, its wire encoding, and the checks of its answer.
 
-use client::machine::{Kind, Number, Time};
+use client::internal::machine::{Kind, Number, Time};
 use kv::{Executed, Fate, Outcome};
 use protocol::command::{BatchBuilder, Command, Operation as Change};
 use protocol::reply::{Page, Reply, ReplyBody, Status, Versioned};

@@ -3,7 +3,7 @@
 //! user, who writes and reads one key, and scans and watches a range around it. All other clients in the run are
 //! administrators.
 
-use client::machine::{ConnectionId, EndpointId, Time};
+use client::internal::machine::{ConnectionId, EndpointId, Time};
 use engine::service::Caller;
 use kv::Outcome;
 use protocol::command::Command;

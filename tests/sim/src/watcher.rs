@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use client::machine::{ConnectionId, EndpointId, Time};
+use client::internal::machine::{ConnectionId, EndpointId, Time};
 use protocol::frame::{Frame, split};
 use protocol::kind::Kind;
 use protocol::reply::{Reason, Reply, Status, Versioned};

@@ -1,7 +1,7 @@
 //! Connections between clients and nodes.
 
 use base::time::{Span, Time};
-use client::machine::ConnectionId as ClientConnection;
+use client::internal::machine::ConnectionId as ClientConnection;
 
 use crate::clients::{Client, Wire};
 use crate::connections::{Outgoing, Socket};
@@ -29,11 +29,11 @@ pub struct ClientWire {
     last_arrival: [Time; 2],
 }
 
-type MachineTime = client::machine::Time;
+type MachineTime = client::internal::machine::Time;
 
 impl World {
     pub fn handle_for_client(&mut self, number: u32, event: ClientEvent) {
-        let now = client::machine::Time(self.queue.now().0);
+        let now = client::internal::machine::Time(self.queue.now().0);
         let client = &mut self.clients[number as usize];
         // A sleeping client notices nothing until it wakes, but its requests still arrive.
         if let Some(until) = client.asleep(now).filter(|_| !matches!(event, ClientEvent::Request(..))) {
@@ -41,7 +41,7 @@ impl World {
         }
         match event {
             ClientEvent::Run if client.next_run <= now || client.next_run.0 == u64::MAX => {
-                client.next_run = client::machine::Time(u64::MAX);
+                client.next_run = client::internal::machine::Time(u64::MAX);
                 self.client(number, |_, _, _, _| {});
             }
             ClientEvent::Run => {}
@@ -58,14 +58,14 @@ impl World {
     }
 
     fn client(&mut self, number: u32, f: impl FnOnce(&mut Client, MachineTime, &mut Oracle, &mut Vec<Wire>)) {
-        let now = client::machine::Time(self.queue.now().0);
+        let now = client::internal::machine::Time(self.queue.now().0);
         let mode = self.mode();
         let mut wires = Vec::new();
         let client = &mut self.clients[number as usize];
         f(client, now, &mut self.oracle, &mut wires);
         client.run(now, &mut self.oracle, mode, &mut wires);
         if let Some(time) = client.next_deadline(mode) {
-            let time = time.max(client::machine::Time(now.0 + 1));
+            let time = time.max(client::internal::machine::Time(now.0 + 1));
             if time < client.next_run {
                 client.next_run = time;
                 self.queue.at(Time(time.0), Event::Client(number, ClientEvent::Run));

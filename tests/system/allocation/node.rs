@@ -5,7 +5,8 @@ use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
 use base::limits::RAFT_TAIL_BYTES_MAX;
-use client::{Client, Completion, Pipeline, Settings, Submission, Token};
+use client::internal::{Completion, Submission, Token};
+use client::{Client, Pipeline, Settings};
 use engine::limits::{SLOW_BURST_PER_CONNECTION, SLOW_INTERVAL_PER_CONNECTION_MS};
 use protocol::command::Command;
 use protocol::reply::NodeStatus;

@@ -5,10 +5,9 @@ use std::sync::Arc;
 use std::task::{Context, Wake, Waker};
 use std::time::Duration;
 
-use client::{
-    AsyncClient, Cause, Effect, Error, Expiry, HistoryAction, Index, Reason, ScanItem, Span, Status, StepResult,
-    Version,
-};
+use client::{AsyncClient, Cause, Effect, Error, Expiry, Reason, ScanItem, Status, Version};
+use protocol::history::HistoryAction;
+use protocol::transaction::StepResult;
 
 use super::{all, connect, connect_with, count, polled_once, started, wait};
 use crate::harness::{Cluster, LONG, Setup, wait_until};
@@ -48,8 +47,8 @@ fn keys_are_written_read_and_given_expiries() -> Result<(), Error> {
 fn transactions_scans_and_the_past_are_read() -> Result<(), Error> {
     let cluster = Cluster::start("async-ranges", 1);
     let kv = connect(&cluster);
+    cluster.client(LONG).change_history(HistoryAction::On)?;
     wait(async {
-        let on = kv.change_history(HistoryAction::On).await?;
         let create =
             kv.transaction().if_missing("a/1").put("a/1", "x").put("a/2", "y").put("b", "z").otherwise().get("a/1");
         let created = create.clone().await?;
@@ -63,18 +62,14 @@ fn transactions_scans_and_the_past_are_read() -> Result<(), Error> {
         assert_eq!(oversized.expect_err("it has too many steps").cause, Cause::Invalid);
 
         assert_eq!(keys(kv.scan_prefix("a/").await?), "a/1 a/2");
+        assert_eq!(keys(cluster.client(LONG).scan_prefix(b"a/")?), "a/1 a/2");
         assert_eq!(keys(kv.scan_range("a/2", "").limit(1).stream().all().await?), "a/2");
-        let (removed, last) = kv.remove_prefix("a/").await?;
+        let (removed, _) = kv.remove_prefix("a/").await?;
         assert_eq!((removed, kv.scan_prefix("").count().await?), (Some(2), 1));
 
         assert_eq!(keys(kv.scan_prefix("").at(created.revision).await?), "a/1 a/2 b");
         assert_eq!(kv.get_at("a/2", created.revision).await?.expect("it existed").text(), "y");
         assert!(matches!(kv.versions("a/1").all().await?[..], [Version::Removed { .. }, Version::Written(_)]));
-        let span = Span { from: b"a/", to: b"a0", after: on, up_to: last, skip: 0 };
-        let revisions: Vec<Index> = kv.revisions(span).all().await?.iter().map(|summary| summary.revision).collect();
-        assert_eq!(revisions, [last, created.revision]);
-        assert_eq!(kv.differences(span).all().await?.len(), 2);
-        assert!(kv.history().await?.is_on);
         Ok(())
     })
 }

@@ -4,7 +4,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use client::{Action, Command, Error, Operation, Request};
+use client::Error;
+use protocol::command::{Command, Operation};
+use protocol::request::Request;
+use protocol::transaction::Action;
 
 use super::{connect, connect_with, count, started, wait};
 use crate::harness::{Cluster, LONG, Proxy, Setup, wait_until};

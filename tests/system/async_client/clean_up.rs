@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use client::{Error, HistoryAction, Lease, Lock, Removal, Settings, Version};
+use client::{Error, Lease, Lock, Removal, Settings, Version};
+use protocol::history::HistoryAction;
 
 use super::{connect, connect_with, count, started, wait, within};
 use crate::harness::{Cluster, LONG, wait_until};
@@ -38,7 +39,7 @@ fn holders_and_waiters_that_leave_during_an_outage_block_nobody_afterwards_c301(
 fn the_lock_of_a_lost_lease_is_released_although_the_lease_is_kept_c301() -> Result<(), Error> {
     let mut cluster = Cluster::start("async-lost-kept", 1);
     let kv = connect(&cluster);
-    wait(kv.change_history(HistoryAction::On))?;
+    cluster.client(LONG).change_history(HistoryAction::On)?;
     let lease = wait(kv.lease(Duration::from_secs(15)))?;
     let lock = wait(lease.lock("job", ""))?;
     let key = lock.key().to_vec();

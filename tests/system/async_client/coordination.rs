@@ -5,7 +5,9 @@ use std::pin::pin;
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
-use client::{Command, Error, Event, Lease, Lock, Reason, Request, Settings, Status};
+use client::{Error, Event, Lease, Lock, Reason, Settings, Status};
+use protocol::command::Command;
+use protocol::request::Request;
 
 use super::{all, connect, connect_with, count, started, wait, within};
 use crate::harness::{Cluster, LONG, Proxy, wait_until};

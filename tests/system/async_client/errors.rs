@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use client::{Effect, Error, HistoryAction, Index, More, Status};
+use client::{Effect, Error, Index, More, Status};
+use protocol::history::HistoryAction;
 
 use super::{connect, connect_with, wait};
 use crate::harness::{Cluster, LONG};
@@ -51,7 +52,7 @@ fn only_a_call_that_has_changed_nothing_and_may_succeed_is_retryable() -> Result
     let lease = wait(kv.lease(HOUR))?;
     wait(lease.clone().close())?;
     wait(kv.put("key", ""))?;
-    wait(kv.change_history(HistoryAction::On))?;
+    cluster.client(LONG).change_history(HistoryAction::On)?;
     let lasting = [
         wait(kv.put("key", "")).err(),
         wait(lease.lock("job", "")).err(),

@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use client::{AsyncClient, Cause, Command, ConnectionState, Effect, Error, Lease, Lock, Request, Settings};
+use client::{AsyncClient, Cause, ConnectionState, Effect, Error, Lease, Lock, Settings};
+use protocol::command::Command;
+use protocol::request::Request;
 
 use super::{connect, connect_with, count, started, wait};
 use crate::harness::{Cluster, LONG, Proxy, Setup, wait_until};

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::{Cause, Error, HistoryAction, Mirror, Status};
+use client::{Cause, Error, Mirror, Status};
+use protocol::history::HistoryAction;
 
 use super::{all, connect, connect_with, started, wait, within};
 use crate::harness::{Cluster, LONG, Setup, wait_until};
@@ -56,7 +57,7 @@ fn a_mirror_never_shows_a_part_of_a_revision_c307() -> Result<(), Error> {
     const KEYS: usize = 1500;
     let cluster = Cluster::start("async-mirror-whole", 1);
     let kv = connect(&cluster);
-    wait(kv.change_history(HistoryAction::On))?;
+    cluster.client(LONG).change_history(HistoryAction::On)?;
     assert!(wait(all((0..KEYS).map(|key| kv.put(format!("app/{key:04000}"), "")))).iter().all(Result::is_ok));
     let mut mirror = wait(kv.mirror("app/"))?;
     let removal = started(kv.remove_prefix("app/"));

@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
-use client::{
-    Client, Effect, Error, Fate, HistoryAction, Index, More, Number, Reason, ScanOptions, Sequence, SessionId, Step,
-    TransactionBuilder, Ttl,
-};
+use client::internal::ScanOptions;
+use client::{Client, Effect, Error, Fate, Index, More, Number, Reason, SessionId};
+use protocol::Sequence;
 use protocol::command::Operation;
+use protocol::history::HistoryAction;
+use protocol::transaction::{Step, TransactionBuilder, Ttl};
 
 use super::{connect_with, started, wait};
 use crate::harness::{Cluster, Killed, LONG, Setup, wait_until};

@@ -7,12 +7,10 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use client::{
-    AsyncClient, Command, ConnectionState, Effect, Error, Fate, Index, More, Number, Reason, Reply, ReplyBody, Request,
-    Status,
-};
-use protocol::reply::ReplyHeader;
-use protocol::request::Incoming;
+use client::{AsyncClient, ConnectionState, Effect, Error, Fate, Index, More, Number, Reason, Status};
+use protocol::command::Command;
+use protocol::reply::{Reply, ReplyBody, ReplyHeader};
+use protocol::request::{Incoming, Request};
 
 use super::{all, connect, connect_with, count, started, wait, within};
 use crate::harness::{Cluster, LONG, Proxy, raw, wait_until};
@@ -90,7 +88,7 @@ impl Shared {
             raw::read_frame(&mut aside).expect("the node answers");
         }
         self.attempts.lock().expect("no panic").push(Number {
-            cluster: client::ClusterId(0),
+            cluster: protocol::ClusterId(0),
             session: header.session,
             sequence: header.sequence,
         });
@@ -279,8 +277,11 @@ fn calls_and_queries_leave_a_silent_node_c360() -> Result<(), Error> {
     })
     .expect("a client");
     wait_until(LONG, "a blocking call reaches the other node", || blocking.get(b"key").is_ok());
-    let number =
-        Number { cluster: client::ClusterId(0), session: client::SessionId(1 << 40), sequence: client::Sequence(1) };
+    let number = Number {
+        cluster: protocol::ClusterId(0),
+        session: client::SessionId(1 << 40),
+        sequence: protocol::Sequence(1),
+    };
     assert_eq!(wait(connect_with(&cluster, &endpoints, LONG).0.outcome(number))?, Fate::SessionExpired);
     Ok(())
 }

@@ -3,8 +3,9 @@
 use std::io::Write as _;
 use std::time::Duration;
 
-use client::{Error, Reply, ReplyBody, Request, Status};
-use protocol::request::Scan;
+use client::{Error, Status};
+use protocol::reply::{Reply, ReplyBody};
+use protocol::request::{Request, Scan};
 
 use super::{all, connect, wait};
 use crate::harness::{Cluster, LONG, raw, wait_until};

@@ -5,11 +5,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use client::{
-    Cause, Command, Error, Event, HistoryAction, Index, Reply, ReplyBody, Request, Start, Watch, WatchOptions,
-};
+use client::{Cause, Error, Event, Index, Start, Watch, WatchOptions};
 use protocol::RequestId;
-use protocol::reply::{Effect, Reason, ReplyHeader, Status};
+use protocol::command::Command;
+use protocol::history::HistoryAction;
+use protocol::reply::{Effect, Reason, Reply, ReplyBody, ReplyHeader, Status};
+use protocol::request::Request;
 
 use super::{connect, connect_with, started, wait, within};
 use crate::harness::{Cluster, LONG, Proxy, Setup, succeeded, wait_until};

@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use client::{Cause, Command, Draft, Effect, Error, Expiry, Fate, More, Request, to_json};
+use client::{Cause, Draft, Effect, Error, Expiry, Fate, More, to_json};
+use protocol::command::Command;
+use protocol::request::Request;
 
 use super::{all, connect, connect_with, count, wait};
 use crate::harness::{Cluster, LONG, Proxy, wait_until};

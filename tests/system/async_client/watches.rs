@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use client::{Access, AsyncClient, AsyncWatch, Cause, Denial, Error, Event, HistoryAction, Settings};
+use client::{Access, AsyncClient, AsyncWatch, Cause, Denial, Error, Event, Settings};
+use protocol::history::HistoryAction;
 
 use super::{all, connect, connect_with, wait, within};
 use crate::harness::{Cluster, LONG, succeeded};
@@ -45,7 +46,7 @@ fn assert_flows(kv: &AsyncClient, neighbour: &mut AsyncWatch) {
 fn a_watch_names_a_key_a_prefix_or_a_range() -> Result<(), Error> {
     let cluster = Cluster::start("async-watch", 1);
     let kv = connect(&cluster);
-    wait(kv.change_history(HistoryAction::On))?;
+    cluster.client(LONG).change_history(HistoryAction::On)?;
     let before = wait(kv.update("a", "1"))?.revision;
     let mut key = kv.watch("a");
     let mut prefix = wait(kv.watch_prefix("a").with_previous().from_now())?;
@@ -79,7 +80,7 @@ fn a_watch_outlasts_the_restart_of_its_only_node_c232() -> Result<(), Error> {
 fn each_change_is_delivered_once_while_nodes_are_killed_and_frozen_c232() -> Result<(), Error> {
     let mut cluster = Cluster::start("async-failover", 3);
     let kv = connect(&cluster);
-    wait(kv.change_history(HistoryAction::On))?;
+    cluster.client(LONG).change_history(HistoryAction::On)?;
     let mut watch = wait(kv.watch("sum").from_now())?;
     let mut versions = (1..).map(Some);
     let mut add_and_see = || {
@@ -105,7 +106,7 @@ fn each_change_is_delivered_once_while_nodes_are_killed_and_frozen_c232() -> Res
 fn a_watch_that_is_not_read_delays_nothing_and_then_resumes_or_is_reset_c232() -> Result<(), Error> {
     let mut cluster = Cluster::start("async-unread", 1);
     let kv = connect(&cluster);
-    wait(kv.change_history(HistoryAction::On))?;
+    cluster.client(LONG).change_history(HistoryAction::On)?;
     let mut neighbour = wait(kv.watch("neighbour").from_now())?;
     let mut resumed = wait(kv.watch("large").from_now())?;
     let mut reset = wait(kv.watch("large").from_now())?;
@@ -116,7 +117,7 @@ fn a_watch_that_is_not_read_delays_nothing_and_then_resumes_or_is_reset_c232() -
         assert_flows(&kv, &mut neighbour);
     }
     assert!((1..=20).all(|version| next_version(&mut resumed) == Some(version)));
-    wait(kv.change_history(HistoryAction::Off))?;
+    cluster.client(LONG).change_history(HistoryAction::Off)?;
     cluster.restart(0);
     assert_eq!([(); 5].map(|()| next_version(&mut reset)), [Some(1), Some(2), Some(3), None, Some(20)]);
     Ok(())

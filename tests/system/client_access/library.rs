@@ -3,10 +3,11 @@
 use std::os::unix::net::UnixListener;
 use std::sync::mpsc;
 
-use client::{
-    Access, Cause, Client, Denial, Effect, Error, FetchError, Reason, ReplyBody, Request, Settings, SnapshotFetch,
-    Status, Submission, Token, Watch, WatchOptions,
-};
+use client::admin::{FetchError, SnapshotFetch};
+use client::internal::{Submission, Token};
+use client::{Access, Cause, Client, Denial, Effect, Error, Reason, Settings, Status, Watch, WatchOptions};
+use protocol::reply::ReplyBody;
+use protocol::request::Request;
 use testkit::Ports;
 
 use super::scripted::{Script, encrypted, plain, serve};

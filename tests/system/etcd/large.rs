@@ -4,7 +4,10 @@ use std::fs::{self, File};
 use std::process::Command;
 use std::time::Duration;
 
-use client::{Event, Index, NodeId, Operation, Reason, Start, Step, TransactionBuilder, Watch, WatchOptions};
+use client::{Event, Index, Reason, Start, Watch, WatchOptions};
+use protocol::NodeId;
+use protocol::command::Operation;
+use protocol::transaction::{Step, TransactionBuilder};
 use serde_json::{Value, json};
 use support::resp::Resp;
 
@@ -125,7 +128,7 @@ fn members_take_large_entries_and_snapshots_whatever_their_settings_c261() {
     (1..3).for_each(|node| start_node(&mut cluster, node));
     wait_until_ready(&cluster, 0);
     cluster.wait_caught_up();
-    cluster.client(TIMEOUT).lead(Some(NodeId(1))).expect("node 1 can lead");
+    cluster.client(TIMEOUT).admin().lead(Some(NodeId(1))).expect("node 1 can lead");
     let mut gateway = Gateway::connect(&cluster, 0);
 
     let first = gateway.put("k", &value('a', 10 * MIB - 100));
@@ -142,7 +145,7 @@ fn members_take_large_entries_and_snapshots_whatever_their_settings_c261() {
     start_node(&mut cluster, 2);
     cluster.wait_caught_up();
     for node in 0..3 {
-        cluster.client(TIMEOUT).take_snapshot(Some(&cluster.ports.client(node))).expect("a snapshot");
+        cluster.client(TIMEOUT).admin().take_snapshot(Some(&cluster.ports.client(node))).expect("a snapshot");
     }
     cluster.restart(2);
     cluster.assert_same_state();

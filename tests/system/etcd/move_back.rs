@@ -4,7 +4,7 @@ use std::fs;
 use std::io::{Read as _, Write as _};
 use std::process::{ChildStderr, Command, Stdio};
 
-use client::Rights;
+use protocol::users::Rights;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use support::resp::Resp;
@@ -149,9 +149,9 @@ fn only_an_administrator_freezes_or_cancels_c314() {
     let [socket, of_follower] = [leader, (leader + 1) % 3].map(|node| format!("unix:{}", cluster.data(node).display()));
     let file = file_in(&cluster);
     let mut client = cluster.client(LONG);
-    client.add_user("admin", Some(b"a long password")).expect("added");
-    client.grant("admin", Rights::ALL, b"").expect("granted");
-    client.revoke("default", Rights::ALL, b"").expect("revoked");
+    client.admin().add_user("admin", Some(b"a long password")).expect("added");
+    client.admin().grant("admin", Rights::ALL, b"").expect("granted");
+    client.admin().revoke("default", Rights::ALL, b"").expect("revoked");
     succeeded(&cluster.cli_at(&socket, &["user", "grant", "default", "read,write", "k"]));
     // This read has the follower apply the changes of users.
     succeeded(&cluster.cli_at(&of_follower, &["ls"]));

@@ -1,6 +1,8 @@
 //! Users and roles that are managed through the etcd port.
 
-use client::{Access, Client, KeyRange, Reason, Rights, Settings};
+use client::{Access, Client, Reason, Settings};
+use protocol::roles::KeyRange;
+use protocol::users::Rights;
 use serde_json::json;
 use support::resp::Resp;
 
@@ -56,7 +58,7 @@ fn what_a_follower_is_told_holds_at_all_ports_and_after_a_restart_c112() {
 
     // One node has the roles in its snapshot, and the others only in their logs.
     let mut root = native(&cluster, Access::default().with_login("root", b"canary-root"));
-    root.take_snapshot(None).expect("the role root is admin");
+    root.admin().take_snapshot(None).expect("the role root is admin");
     cluster.kill_all();
     start_with_redis(&mut cluster);
     for node in 0..3 {
@@ -66,12 +68,13 @@ fn what_a_follower_is_told_holds_at_all_ports_and_after_a_restart_c112() {
     }
     let mut app = native(&cluster, Access::default().with_login("app", b"canary-app"));
     assert_eq!(app.update(b"flags", b"2").map_err(|error| error.reason).err(), Some(Reason::Denied));
-    root.grant_permission("flags", Rights::WRITE, &KeyRange::prefix(b"flag")).expect("granted");
+    root.admin().grant_permission("flags", Rights::WRITE, &KeyRange::prefix(b"flag")).expect("granted");
     app.update(b"flags", b"2").expect("the role has the prefix now");
-    let names =
-        |client: &mut Client| client.roles().expect("listed").into_iter().map(|role| role.name).collect::<Vec<_>>();
+    let names = |client: &mut Client| {
+        client.admin().roles().expect("listed").into_iter().map(|role| role.name).collect::<Vec<_>>()
+    };
     assert_eq!([names(&mut app), names(&mut root)], [&["flags"][..], &["flags", "root"]]);
-    root.disable_auth().expect("disabled");
+    root.admin().disable_auth().expect("disabled");
     Gateway::connect(&cluster, follower).put("anything", "1");
 }
 

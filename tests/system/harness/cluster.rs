@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
 
-use client::{Client, Role, Settings};
-use protocol::reply::NodeStatus;
+use client::{Client, Settings};
+use protocol::reply::{NodeStatus, Role};
 use serde_json::Value;
 use testkit::{Ports, wait_for};
 

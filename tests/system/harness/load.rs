@@ -6,7 +6,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use client::{Access, Completion, Pipeline, Settings, Submission, Token};
+use client::internal::{Completion, Submission, Token};
+use client::{Access, Pipeline, Settings};
 use protocol::command::Command;
 use protocol::reply::Effect;
 use protocol::request::Request;

@@ -3,7 +3,10 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use client::{Action, Client, Error, Operation, Reason, ScanOptions, Step, TransactionBuilder, Ttl};
+use client::internal::ScanOptions;
+use client::{Client, Error, Reason};
+use protocol::command::Operation;
+use protocol::transaction::{Action, Step, TransactionBuilder, Ttl};
 
 use crate::harness::Cluster;
 

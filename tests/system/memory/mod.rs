@@ -12,8 +12,11 @@ use std::num::NonZeroU64;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use client::{HistoryAction, Request, Submission, Token, Ttl};
+use client::internal::{Submission, Token};
+use protocol::history::HistoryAction;
+use protocol::request::Request;
 use protocol::roles::AuthChange;
+use protocol::transaction::Ttl;
 use support::resp::{Resp, assert_replies};
 use testkit::wait_for;
 
@@ -192,7 +195,8 @@ fn a_node_starts_with_more_changes_of_users_in_its_log_than_its_memory_holds_c59
     let mut cluster = Cluster::prepare("user-changes", 1, Setup::default());
     start_within(&mut cluster, 0, raftkv(), 32);
     let mut client = client(&cluster);
-    let change = client::Command::ChangeAuth(AuthChange::RevokePermission { role: "app", key: KEY, end: KEY });
+    let change =
+        protocol::command::Command::ChangeAuth(AuthChange::RevokePermission { role: "app", key: KEY, end: KEY });
     let pipeline = client.pipeline();
     for _ in 0..70 {
         for token in 0..100 {

@@ -8,9 +8,10 @@ use std::time::{Duration, Instant};
 
 use base::limits::memory::{Budgets, Shape};
 use base::random::SplitMix64;
-use client::{
-    Client, Error, Event, HistoryAction, Index, Reason, ScanOptions, Start, Status, Ttl, Watch, WatchOptions,
-};
+use client::internal::ScanOptions;
+use client::{Client, Error, Event, Index, Reason, Start, Status, Watch, WatchOptions};
+use protocol::history::HistoryAction;
+use protocol::transaction::Ttl;
 
 use super::keys::{Group, TIMEOUT, client, ledger};
 use super::{start_watchers, start_within};
@@ -154,7 +155,7 @@ impl Run {
         let snapshots = (0..3).filter(|_| matches!(trouble, Trouble::Snapshots)).map(|node| {
             let (mut client, address) = (client(&self.cluster), self.cluster.ports.client(node));
             // A node that installs a snapshot or has shed history may refuse.
-            std::thread::spawn(move || drop(client.take_snapshot(Some(&address))))
+            std::thread::spawn(move || drop(client.admin().take_snapshot(Some(&address))))
         });
         let snapshots: Vec<_> = snapshots.collect();
         self.work(work);

@@ -1,6 +1,7 @@
 //! The feature level that an upgrade raises takes no memory from a node that the last release has filled.
 
-use client::{HistoryAction, Ttl};
+use protocol::history::HistoryAction;
+use protocol::transaction::Ttl;
 
 use super::keys::{Group, client};
 use super::{missing_mib, start_within};

@@ -195,13 +195,13 @@ fn a_forwarded_write_has_its_users_permissions_c69() {
     let port = cluster.ports.redis((cluster.wait_for_leader() + 1) % 3);
     Resp::connect(port).check("HELLO 2 AUTH default any; SET secret s", "[server...; +OK");
     let mut admin = cluster.client(TIMEOUT);
-    admin.add_user("app", Some(b"app-password")).expect("added");
-    admin.add_user("root", Some(b"root-password")).expect("added");
+    admin.admin().add_user("app", Some(b"app-password")).expect("added");
+    admin.admin().add_user("root", Some(b"root-password")).expect("added");
     let both = Rights::READ.with(Rights::WRITE);
     for (user, rights, prefix) in [("app", both, "app/"), ("app", Rights::WRITE, "drop/"), ("root", Rights::ALL, "")] {
-        admin.grant(user, rights, prefix.as_bytes()).expect("granted");
+        admin.admin().grant(user, rights, prefix.as_bytes()).expect("granted");
     }
-    admin.set_password("default", Some(b"default-password")).expect("restricted");
+    admin.admin().set_password("default", Some(b"default-password")).expect("restricted");
     let mut app = Resp::connect(port);
     app.check("AUTH app wrong; GET secret; INFO; HELLO 3", "-WRONGPASS...; -NOAUTH...; -NOAUTH...; -NOAUTH...");
     let mut app = Resp::connect(port);
@@ -243,9 +243,9 @@ fn a_password_alone_fails_while_default_has_none_c74() {
     client.check("AUTH default any; HELLO 2 AUTH default any; AUTH nobody any", "+OK; [server...; -WRONGPASS...");
 
     let mut admin = cluster.client(TIMEOUT);
-    admin.add_user("root", Some(b"root-password")).expect("added");
-    admin.grant("root", Rights::ALL, b"").expect("granted");
-    admin.set_password("default", Some(b"default-password")).expect("restricted");
+    admin.admin().add_user("root", Some(b"root-password")).expect("added");
+    admin.admin().grant("root", Rights::ALL, b"").expect("granted");
+    admin.admin().set_password("default", Some(b"default-password")).expect("restricted");
     client.check("AUTH any; AUTH default-password; GET k", "-WRONGPASS...; +OK; v");
 
     // A refusal leaves the connection's user as it was, also if `default` is restricted in the other way.
@@ -310,12 +310,12 @@ fn only_an_administrator_sees_slow_requests() {
         client.ask("SLOWLOG GET").contains("secret")
     });
     let mut admin = cluster.client(TIMEOUT);
-    admin.add_user("app", Some(b"password")).expect("it is added");
-    admin.grant("app", Rights::READ, b"app/").expect("it is granted");
-    admin.add_user("root", Some(b"root-password")).expect("it is added");
-    admin.grant("root", Rights::ALL, b"").expect("it is granted");
+    admin.admin().add_user("app", Some(b"password")).expect("it is added");
+    admin.admin().grant("app", Rights::READ, b"app/").expect("it is granted");
+    admin.admin().add_user("root", Some(b"root-password")).expect("it is added");
+    admin.admin().grant("root", Rights::ALL, b"").expect("it is granted");
     // Until then, every user has the rights of `default`.
-    admin.set_password("default", Some(b"default-password")).expect("it is restricted");
+    admin.admin().set_password("default", Some(b"default-password")).expect("it is restricted");
     assert!(client.ask("AUTH root root-password") == "+OK" && client.ask("SLOWLOG GET -1").contains("secret"));
     client.check("AUTH app password; SLOWLOG GET; SLOWLOG LEN", "+OK; []; :0");
 }

@@ -5,7 +5,7 @@ use std::io::{Read, Write};
 use std::path::Path;
 use std::process::Command;
 
-use client::SnapshotFetch;
+use client::admin::SnapshotFetch;
 use protocol::Index;
 use protocol::request::Request;
 

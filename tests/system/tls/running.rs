@@ -189,7 +189,7 @@ fn record(mode: &str) -> [String; 2] {
     until("the logs are cut off", || {
         client.update(b"key", value.as_bytes()).expect("a write");
         for address in &others {
-            client.take_snapshot(Some(address)).expect("a snapshot");
+            client.admin().take_snapshot(Some(address)).expect("a snapshot");
         }
         (0..2).all(|node| !cluster.data(node).join("log-0000000000000001").exists())
     });

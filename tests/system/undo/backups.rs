@@ -1,6 +1,6 @@
 //! Undos and restores from backups, from the directories of stopped nodes and from snapshots of etcd.
 
-use client::Ttl;
+use protocol::transaction::Ttl;
 use testkit::wait_for;
 
 use super::Scene;

@@ -10,9 +10,12 @@ use std::path::PathBuf;
 use std::process::{Command, Output, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use client::{
-    Client, Expiry, HistoryAction, Index, Operation, Rights, ScanOptions, Settings, Step, TransactionBuilder, Ttl,
-};
+use client::internal::ScanOptions;
+use client::{Client, Expiry, Index, Settings};
+use protocol::command::Operation;
+use protocol::history::HistoryAction;
+use protocol::transaction::{Step, TransactionBuilder, Ttl};
+use protocol::users::Rights;
 use serde_json::{Value, json};
 use testkit::wait_for;
 
@@ -111,9 +114,9 @@ impl Scene {
     fn confine(&mut self, prefix: &str) -> Client {
         self.run("user add root --no-password", 0);
         let mut admin = connect(format!("unix:{}", self.cluster.data(0).display()));
-        admin.grant("root", Rights::ADMIN, b"").expect("granted");
-        admin.revoke("default", Rights::WRITE, b"").expect("revoked");
-        admin.grant("default", Rights::WRITE, prefix.as_bytes()).expect("granted");
+        admin.admin().grant("root", Rights::ADMIN, b"").expect("granted");
+        admin.admin().revoke("default", Rights::WRITE, b"").expect("revoked");
+        admin.admin().grant("default", Rights::WRITE, prefix.as_bytes()).expect("granted");
         admin
     }
 
@@ -301,7 +304,7 @@ fn an_undo_that_has_stopped_continues_from_its_private_plan_without_the_history_
     assert_eq!(plan.metadata().expect("a file").permissions().mode() & 0o777, 0o600);
 
     admin.change_history(HistoryAction::Compact(protocol::history::EVERYTHING)).expect("compacted");
-    admin.grant("default", Rights::WRITE, b"app/b").expect("granted");
+    admin.admin().grant("default", Rights::WRITE, b"app/b").expect("granted");
     scene.client.remove(b"app/a00007").expect("removed");
     expected.remove("app/a00007");
     let other_run = std::fs::File::open(plan).expect("the plan");
@@ -336,7 +339,7 @@ fn an_old_plan_says_that_it_misses_a_later_mistake_that_the_history_does_not_sho
     let mut admin = scene.confine("other/");
     let undo = "undo --prefix app/ --from b.snap --yes";
     scene.interrupt(undo);
-    admin.grant("default", Rights::WRITE, b"app/").expect("granted");
+    admin.admin().grant("default", Rights::WRITE, b"app/").expect("granted");
     scene.write("app/second", "bad");
     admin.change_history(HistoryAction::Compact(protocol::history::EVERYTHING)).expect("compacted");
 
@@ -367,7 +370,7 @@ fn a_key_with_the_old_value_is_back_only_with_the_old_lifetime_c154() {
     let undo = format!("undo {} --yes", scene.remove_app());
     let mut admin = scene.confine("other/");
     scene.interrupt(&undo);
-    admin.grant("default", Rights::WRITE, b"app/").expect("granted");
+    admin.admin().grant("default", Rights::WRITE, b"app/").expect("granted");
     for (key, _, new) in cases {
         scene.write_all(&[key.to_owned()], "v", new);
     }
@@ -427,7 +430,7 @@ fn a_continued_undo_lists_its_rest_and_reports_the_revisions_of_all_runs_c154() 
     let mut admin = scene.confine("app/a");
     let undo = format!("undo --prefix app/ --to {good} --yes");
     scene.interrupt(&undo);
-    admin.grant("default", Rights::WRITE, b"app/b").expect("granted");
+    admin.admin().grant("default", Rights::WRITE, b"app/b").expect("granted");
 
     let said = scene.run(&format!("{undo} --dry-run"), 0);
     assert!(said.contains("at least 256 are done") && said.contains("remove   app/b00004"), "{said}");
@@ -504,7 +507,7 @@ fn a_plan_is_not_continued_if_a_gap_may_hide_another_deletion_c158() {
     let mut admin = scene.confine("other/");
     let undo = "undo --namespace shop --yes";
     scene.interrupt(undo);
-    admin.grant("default", Rights::WRITE, b"").expect("granted");
+    admin.admin().grant("default", Rights::WRITE, b"").expect("granted");
 
     scene.write_all(&keys, "k8s\0second", Ttl::Forever);
     scene.run("remove --prefix /registry/", 0);

@@ -3,9 +3,10 @@
 //! The crate `archive` implements it, and the command line uses it. The command line therefore knows no format of
 //! backups, and a change in the engine does not compile it again.
 
-use client::{Entry, Index, KeyExpiry, PastKey, Span, Stamp, Version};
+use client::internal::PastKey;
+use client::{Entry, Index, KeyExpiry, Version};
 use notation::Dated;
-use protocol::timeline::RevisionPage;
+use protocol::timeline::{RevisionPage, Span, Stamp};
 
 /// The keys and the history of a backup. Any call may replay a part of an archive, so the calls take batches.
 pub trait BackupReader {
@@ -35,7 +36,7 @@ pub struct KeyVersions {
     pub resume: Index,
 }
 
-/// A key before and after a span of revisions. It is like [`client::Difference`], which only the client can create.
+/// A key before and after a span of revisions. It is like [`client::internal::Difference`], which only the client can create.
 #[derive(Clone, Debug, Default)]
 pub struct KeyDifference {
     pub key: Vec<u8>,

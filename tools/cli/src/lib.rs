@@ -30,8 +30,9 @@ mod undo;
 
 use std::time::Duration;
 
-use client::{Client, Settings, Ttl};
+use client::{Client, Settings};
 use protocol::reply::Effect;
+use protocol::transaction::Ttl;
 
 pub use args::dashes::as_text;
 pub use args::groups::COMMAND_GROUPS;

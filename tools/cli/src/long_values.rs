@@ -1,6 +1,7 @@
 //! Writes values that are longer than a native write may be, as etcd's clients can store them.
 
-use client::{Action, Error, Reason, Step, TransactionBuilder};
+use client::{Error, Reason};
+use protocol::transaction::{Action, Step, TransactionBuilder};
 
 /// A longer value needs an extended transaction.
 pub(crate) const USUAL_BYTES_MAX: usize = 1024 * 1024;

@@ -70,7 +70,7 @@ impl Access {
     }
 
     /// Calls `renew` to get the credentials for each new connection, so that a long-running client picks up renewed certificates and
-    /// passwords. `renew` runs on the connecting thread. A [`crate::Transport`] that you create yourself does not call it.
+    /// passwords. `renew` runs on the connecting thread.
     #[must_use]
     pub fn renewed_by(self, renew: impl Fn() -> Access + Send + Sync + 'static) -> Self {
         Self { renewal: Some(Renewal(Arc::new(renew))), ..self }
@@ -82,22 +82,26 @@ impl Access {
     }
 
     /// The TLS settings, if connections are encrypted.
+    #[doc(hidden)]
     pub fn tls(&self) -> Option<&Tls> {
         self.tls.as_ref()
     }
 
     /// The user name for password login, if one is set.
+    #[doc(hidden)]
     pub fn user(&self) -> Option<&str> {
         self.login.as_ref().map(|login| login.user.as_str())
     }
 
-    /// The password of [`Self::user`], for a [`crate::Transport`] whose protocol has a login of its own.
+    /// The password of [`Self::user`], for a [`Transport`](crate::internal::Transport) whose protocol has a login of its own.
+    #[doc(hidden)]
     pub fn password(&self) -> Option<&[u8]> {
         self.login.as_ref().map(|login| login.password.as_slice())
     }
 
-    /// Appends the first frames of a [`crate::Transport`]: HELLO, and LOGIN if there is a [`Self::user`]. The node answers them in
+    /// Appends the first frames of a [`Transport`](crate::internal::Transport): HELLO, and LOGIN if there is a [`Self::user`]. The node answers them in
     /// this order.
+    #[doc(hidden)]
     pub fn greet(&self, hello: &Hello, out: &mut Vec<u8>) {
         hello.encode(out);
         if let Some(login) = &self.login {

@@ -4,12 +4,11 @@ use std::borrow::Cow;
 use std::time::Duration;
 
 use protocol::command::{Batch, Command, Operation};
-use protocol::members::{MemberChange, Members};
 use protocol::receipt::Receipt;
-use protocol::reply::{Fate, MemberStatus, NodeStatus, Reply, ReplyBody, Status, TakenSnapshot};
+use protocol::reply::{Fate, MemberStatus, NodeStatus, Reply, ReplyBody, Status};
 use protocol::request::{LogLevel, Request};
 use protocol::transaction::Action;
-use protocol::{ClusterId, Index, NodeId};
+use protocol::{ClusterId, Index};
 
 use crate::access::Access;
 use crate::caller::{self, Call, run};
@@ -29,6 +28,7 @@ pub struct Client {
 
 /// The result of a successful write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Written {
     /// Whether the write created the key.
     pub created: bool,
@@ -49,6 +49,7 @@ pub struct Explained {
 
 /// A key's value with its revisions and version.
 #[derive(Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Entry {
     /// The value.
     pub value: Vec<u8>,
@@ -133,6 +134,7 @@ impl Client {
     }
 
     /// Applies all operations of a batch atomically at one revision. If one fails, none is applied.
+    #[doc(hidden)]
     pub fn batch(&mut self, batch: Batch<'_>) -> Result<Written, Error> {
         self.write(Command::Batch(batch))
     }
@@ -152,6 +154,7 @@ impl Client {
     }
 
     /// Returns the status of the node at `address`.
+    #[doc(hidden)]
     pub fn status_of(&mut self, address: &str) -> Result<NodeStatus, Error> {
         let only = self.pipeline.endpoint(address);
         let call = Call { only, timeout: Some(self.pipeline.settings().timeout), ..Call::default() };
@@ -161,42 +164,8 @@ impl Client {
         })
     }
 
-    /// Makes a node take a snapshot and waits until the snapshot is durable. Without an `address`, the request goes to the node that
-    /// this client believes to be the leader.
-    pub fn take_snapshot(&mut self, address: Option<&str>) -> Result<TakenSnapshot, Error> {
-        let only = address.and_then(|address| self.pipeline.endpoint(address));
-        let call = Call { only, repeatable: true, ..Call::default() };
-        self.call(Request::TakeSnapshot, call, |reply| match &reply.body {
-            ReplyBody::Snapshot(taken) => *taken,
-            _ => TakenSnapshot::default(),
-        })
-    }
-
-    /// Transfers leadership to `member`, or to the fittest member if `None`, and returns the new leader. The cluster stays
-    /// available, but writes are delayed by a few round trips.
-    pub fn lead(&mut self, member: Option<NodeId>) -> Result<NodeId, Error> {
-        let leader =
-            self.call(Request::Lead(member), Call::repeatable(), |reply| reply.leader.map(|leader| leader.node))?;
-        leader.ok_or_else(|| Error::unexpected("the reply does not name the leader"))
-    }
-
-    /// Returns the cluster's members, as known to the node at `address`.
-    pub fn members(&mut self, address: &str) -> Result<Members, Error> {
-        let only = self.pipeline.endpoint(address);
-        let call = Call { only, repeatable: true, ..Call::default() };
-        let members = self.call(Request::Members, call, |reply| match &reply.body {
-            ReplyBody::Members(members) => Some((**members).clone()),
-            _ => None,
-        })?;
-        members.ok_or_else(|| Error::unexpected("the answer does not name the members"))
-    }
-
-    /// Changes the cluster's members. The change includes the node's disk id, so it is safe to retry.
-    pub fn change_members(&mut self, change: MemberChange<'_>) -> Result<(), Error> {
-        self.call(Request::ChangeMembers(change), Call::repeatable(), |_| ())
-    }
-
     /// Executes a write or a single-key read and returns its timing breakdown. If `address` is given, only that node is used.
+    #[doc(hidden)]
     pub fn explain(&mut self, request: Request<'_>, address: Option<&str>) -> Result<Explained, Error> {
         let only = address.and_then(|address| self.pipeline.endpoint(address));
         let call = Call { only, explain: true, ..Call::default() };
@@ -209,6 +178,7 @@ impl Client {
     }
 
     /// Reads or changes the server log filter of the node at `address`, and returns the active filter.
+    #[doc(hidden)]
     pub fn log_level(&mut self, address: &str, wanted: LogLevel<'_>) -> Result<String, Error> {
         let only = self.pipeline.endpoint(address);
         let call = Call { only, repeatable: true, ..Call::default() };
@@ -220,6 +190,7 @@ impl Client {
 
     /// Asks the node at `address` for a report on what the cluster holds or does, and returns its JSON. The queries are those of the admin
     /// port's `/api/`, such as `clients`.
+    #[doc(hidden)]
     pub fn diagnostics(&mut self, address: &str, query: &str) -> Result<String, Error> {
         let call = Call { only: self.pipeline.endpoint(address), ..Call::default() };
         let report = self.call(Request::Diagnostics { query }, call, |reply| match reply.body {
@@ -231,6 +202,7 @@ impl Client {
 
     /// Returns the status of every node. The configured endpoints are queried first, in parallel. Any other members that they report are
     /// then queried in the same way.
+    #[doc(hidden)]
     pub fn status_all(&mut self) -> Vec<NodeReport> {
         let mut reports = self.ask_status(&self.pipeline.settings().endpoints.clone(), Pipeline::endpoint);
         loop {
@@ -351,7 +323,8 @@ pub(crate) fn sum(reply: &Reply<'_>) -> Result<(i64, Written), Error> {
     }
 }
 
-pub(crate) fn owned(versioned: &protocol::reply::Versioned<'_>) -> Entry {
+/// Copies an entry out of a reply.
+pub fn owned(versioned: &protocol::reply::Versioned<'_>) -> Entry {
     Entry {
         value: versioned.value.to_vec(),
         revision: versioned.revision,

@@ -41,6 +41,7 @@ pub enum Cause {
 
 /// A failed operation, including whether it can have taken effect.
 #[derive(Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Error {
     /// The status code, which is set even if no server answered. 503 means definitely not executed, and 504 means that the outcome is unknown.
     pub status: Status,

@@ -115,12 +115,13 @@ impl Iterator for Versions<'_> {
 impl Client {
     /// Reads a key as it was at `revision`. Returns `None` if the key did not exist then. Fails with
     /// [`Reason::Compacted`](crate::Reason::Compacted) if the history does not reach back that far, and with
-    /// [`Reason::HistoryOff`](crate::Reason::HistoryOff) if there is no history. [`Scan::at`](crate::Scan::at) reads a range.
+    /// [`Reason::HistoryOff`](crate::Reason::HistoryOff) if there is no history.
     pub fn get_at(&mut self, key: &[u8], revision: Index) -> Result<Option<Entry>, Error> {
         run(get_at(self, key, revision))
     }
 
     /// Lists the versions of a key that the history has, newest first. If one entry changed the key several times, only its last change is listed.
+    #[doc(hidden)]
     pub fn versions(&mut self, key: &[u8]) -> Versions<'_> {
         Versions {
             client: InOneCluster::new(self),
@@ -134,11 +135,13 @@ impl Client {
     }
 
     /// Returns whether history is on, and how far back it reaches.
+    #[doc(hidden)]
     pub fn history(&mut self) -> Result<HistoryStatus, Error> {
         self.call(Request::History, Call::default(), history_status)?
     }
 
     /// Turns history on or off, or compacts it. Returns the revision of the entry that did so. Needs the admin right on all keys.
+    #[doc(hidden)]
     pub fn change_history(&mut self, action: HistoryAction) -> Result<Index, Error> {
         self.write(Command::History(action)).map(|written| written.revision)
     }
@@ -166,7 +169,7 @@ pub(crate) fn version_page(reply: &Reply<'_>) -> Result<VersionPage, Error> {
     })
 }
 
-pub(crate) fn history_status(reply: &Reply<'_>) -> Result<HistoryStatus, Error> {
+fn history_status(reply: &Reply<'_>) -> Result<HistoryStatus, Error> {
     match reply.body {
         ReplyBody::History(status) => Ok(status),
         _ => Err(Error::unexpected("the reply does not describe the history")),

@@ -30,11 +30,8 @@
 //! * [`Watch`] reports every change to a range of keys.
 //! * [`Lease`] is a lease that is renewed in the background. Its keys are removed when it expires or is dropped. [`Lock`],
 //!   [`Election`] and [`Queue`] are built on leases and watches.
-//! * [`Pipeline`] keeps many requests in flight, sends them in batches and accepts replies in any order. Use it for bulk work
-//!   and load generators.
 //! * [`Access`] adds TLS, a client certificate or a login to any of these.
-//! * [`machine`] is the state machine that follows redirects, tries other endpoints, enforces deadlines, and distinguishes "not
-//!   applied" from "outcome unknown". The state machine has no sockets, clock or random source, so a simulator can drive it too.
+//! * [`admin`] has the calls for users, roles, members and backups.
 //!
 //! Writes are numbered within a session and retried until their outcome is known or their deadline passes. A retry never executes
 //! a write twice. Every error states whether the operation can have taken effect ([`Error::effect`]). If the outcome is unknown,
@@ -43,12 +40,19 @@
 //! The client reports failed connections, lost leases and its work in the background through the crate `log`. No record
 //! contains a value or a credential.
 //!
-//! The types used in arguments, results and errors are re-exported here. All other wire types are in [`protocol`].
+//! The stable API is what this documentation shows outside [`admin`]. The hidden items serve raftkv's own programs.
+//!
+//! | feature | effect |
+//! |---|---|
+//! | `json` | values can be of any serde type |
+//! | `p521` | TLS accepts keys on the curve P-521, and ECDSA with SHA-512 |
+//! | `passwords` | [`admin`] can add users and set their passwords; a login does not need it |
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
 
 mod access;
 mod address;
+pub mod admin;
 mod async_client;
 mod background;
 mod blocking;
@@ -60,21 +64,21 @@ mod denial;
 mod driver;
 mod environment;
 mod error;
-mod fetch;
 mod history;
+#[doc(hidden)]
+pub mod internal;
 #[cfg(feature = "json")]
 mod json;
 mod lease;
 mod limits;
 mod link;
 mod lock;
-pub mod machine;
+mod machine;
 mod names;
 mod opened_leases;
 mod pipeline;
 mod queue;
 mod reachability;
-mod roles;
 mod scan;
 mod socket;
 mod text;
@@ -82,51 +86,34 @@ mod timeline;
 mod tls;
 mod transaction;
 mod transport;
-mod users;
 mod watch;
 
 pub use access::Access;
-pub use address::{check_endpoint, socket_path};
 pub use async_client::{
     AsyncClient, AsyncElection, AsyncJob, AsyncLease, AsyncLock, AsyncQueue, AsyncScan, AsyncTransaction, AsyncWatch,
     Draft, Entries, Items, KeyWrite, Leader, Mirror, Registration,
 };
 pub use background::ConnectionState;
-pub use client::{Client, Entry, Explained, NodeReport, Written};
+pub use client::{Client, Entry, Written};
 pub use denial::Denial;
 pub use error::{Cause, Error, More};
-pub use fetch::{FetchError, SnapshotFetch, SnapshotFile};
-pub use history::{Version, Versions};
+pub use history::Version;
 #[cfg(feature = "json")]
 pub use json::{from_json, to_json};
 pub use lease::Lease;
-pub use lock::{Election, Lock, holder};
-pub use machine::{EndpointId, Number, Token};
-pub use pipeline::{Completion, Pipeline, Settings, Submission};
+pub use lock::{Election, Lock};
+pub use machine::Number;
+pub use pipeline::{Pipeline, Settings};
 pub use queue::{Job, Queue};
-pub use scan::{Scan, ScanItem, ScanOptions};
-pub use timeline::{Difference, Differences, PastKey, Revisions};
+pub use scan::ScanItem;
 pub use tls::{Tls, TlsError};
 pub use transaction::Decision;
-pub use transport::Transport;
 pub use watch::{Event, Removal, Watch, WatchOptions};
 
-pub use protocol;
-pub use protocol::address::{Address, check_address};
-pub use protocol::command::{Batch, BatchBuilder, Command, Operation};
-pub use protocol::history::{HistoryAction, HistoryStatus};
-pub use protocol::receipt::{MemberTimes, Receipt, Stage};
-pub use protocol::reply::{
-    Answer, Build, Detail, Effect, Fate, KeyExpiry, MemberStatus, NodeStatus, OpenLease, Reason, RefusedOperation,
-    Reply, ReplyBody, Role, Status, TakenSnapshot,
+#[doc(inline)]
+pub use protocol::{
+    ids::{Index, SessionId},
+    reply::{Answer, Detail, Effect, Fate, KeyExpiry, Reason, RefusedOperation, SessionTerms, Status},
+    transaction::Expiry,
+    watch::Start,
 };
-pub use protocol::request::{LogLevel, ReadMode, Request};
-pub use protocol::roles::{KeyRange, Permission, Role as UserRole};
-pub use protocol::timeline::{RevisionAt, RevisionSummary, Span, Stamp};
-pub use protocol::transaction::{
-    Action, CompareTarget, Comparison, Condition, Expiry, RangeRead, Results, Step, StepResult, Transaction,
-    TransactionBuilder, Ttl,
-};
-pub use protocol::users::{Grant, Rights, User, UserList};
-pub use protocol::watch::Start;
-pub use protocol::{ClusterId, EntryId, Index, NodeId, Sequence, SessionId, Term, UserId};

@@ -94,7 +94,8 @@ pub struct Completion<'a> {
     pub result: Result<Reply<'a>, Error>,
 }
 
-/// A client that keeps many operations in flight. All work happens inside its method calls, except DNS lookups, which run in background threads.
+/// The connections and the session of a [`Client`](crate::Client). All work happens inside its method calls, except DNS
+/// lookups, which run in background threads.
 #[derive(Debug)]
 pub struct Pipeline {
     driver: Driver,
@@ -115,6 +116,7 @@ impl Pipeline {
     }
 
     /// Like [`Pipeline::new`], but with TLS or a login.
+    #[doc(hidden)]
     pub fn with_access(settings: Settings, access: Access) -> io::Result<Self> {
         check_some_endpoint(&settings.endpoints).map_err(|why| io::Error::new(io::ErrorKind::InvalidInput, why))?;
         Ok(Self {
@@ -129,6 +131,7 @@ impl Pipeline {
     /// node is not sent, and `poll` returns its error like any other completion.
     ///
     /// Panics if an operation with the same token is in flight.
+    #[doc(hidden)]
     pub fn submit(&mut self, submission: Submission<'_>) {
         self.submit_to(ClusterId(0), submission);
     }
@@ -148,6 +151,7 @@ impl Pipeline {
     /// any order, and returns their number. With `Duration::ZERO`, this does not block.
     ///
     /// Fails only if polling the sockets fails.
+    #[doc(hidden)]
     pub fn poll(&mut self, wait: Duration, done: &mut dyn FnMut(Completion<'_>)) -> io::Result<usize> {
         let until = deadline(wait);
         let mut count = self.unsent.len();
@@ -186,27 +190,32 @@ impl Pipeline {
 
     /// Restricts the client to the cluster of the first node that answers, and treats endpoints of other clusters as unreachable. Use this
     /// when the endpoints are guessed. By default, the client accepts a new cluster at the same addresses, such as one restored from a backup.
+    #[doc(hidden)]
     pub fn stay_in_one_cluster(&mut self) {
         self.driver.stays_in_cluster = true;
     }
 
     /// Sends all reads and writes to the cluster that gets the first of them. If another cluster takes its place, they fail with
     /// [`Reason::WrongCluster`](crate::Reason::WrongCluster). Use this if the operations are parts of one task.
+    #[doc(hidden)]
     pub fn keep_data_in_one_cluster(&mut self) {
         self.driver.keeps_data_in_one_cluster = true;
     }
 
     /// Returns the id of the cluster that has answered, or 0 before the first answer.
+    #[doc(hidden)]
     pub fn cluster(&self) -> ClusterId {
         self.driver.cluster
     }
 
     /// Returns the number of operations that have been submitted but not completed.
+    #[doc(hidden)]
     pub fn pending(&self) -> usize {
         self.driver.pending() + self.unsent.len()
     }
 
     /// Returns the endpoint id of an address, for [`Submission::only`]. Returns `None` if the endpoint table is full.
+    #[doc(hidden)]
     pub fn endpoint(&mut self, address: &str) -> Option<EndpointId> {
         self.driver.endpoint(address)
     }
@@ -217,11 +226,13 @@ impl Pipeline {
     }
 
     /// The `host:port` of an endpoint.
+    #[doc(hidden)]
     pub fn address(&self, endpoint: EndpointId) -> &str {
         self.driver.address(endpoint)
     }
 
     /// Returns the endpoint whose reply was most recently returned to the caller.
+    #[doc(hidden)]
     pub fn last_answered(&self) -> EndpointId {
         self.driver.last_answered.endpoint
     }
@@ -231,6 +242,7 @@ impl Pipeline {
     }
 
     /// Returns the pipeline's settings.
+    #[doc(hidden)]
     pub fn settings(&self) -> &Settings {
         &self.driver.settings
     }
@@ -241,6 +253,7 @@ impl Pipeline {
     }
 
     /// Returns the pipeline's TLS settings and credentials.
+    #[doc(hidden)]
     pub fn access(&self) -> &Access {
         &self.driver.access
     }

@@ -92,6 +92,7 @@ impl Job<'_> {
     }
 
     /// Like [`Self::finish`], but executes `result` at the same revision: see [`AsyncJob::finish_with`].
+    #[doc(hidden)]
     pub fn finish_with(mut self, result: Transaction<'_>) -> Result<bool, Error> {
         block_on(self.job.remove(result))
     }

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 
 use protocol::Index;
+use protocol::keys::prefix_end;
 use protocol::reply::{KeyExpiry, Reply, ReplyBody};
 use protocol::request::{self, ReadMode, Request, ViewId};
 
@@ -15,6 +16,7 @@ use crate::text::debug_with_text;
 
 /// One key of a scan.
 #[derive(Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct ScanItem {
     /// Key.
     pub key: Vec<u8>,
@@ -87,7 +89,20 @@ pub(crate) struct Page {
 }
 
 impl Client {
+    /// Returns the keys that begin with `prefix`, like [`Self::scan_range`].
+    pub fn scan_prefix(&mut self, prefix: &[u8]) -> Result<Vec<ScanItem>, Error> {
+        self.scan_range(prefix, &prefix_end(prefix))
+    }
+
+    /// Returns the keys from `from` up to `to`, exclusive, in bytewise order and at one revision. An empty `to` means
+    /// unbounded.
+    pub fn scan_range(&mut self, from: &[u8], to: &[u8]) -> Result<Vec<ScanItem>, Error> {
+        let options = ScanOptions { from: from.to_vec(), to: to.to_vec(), ..ScanOptions::default() };
+        Ok(run(scan_all(self, options, None))?.0)
+    }
+
     /// Scans a range of keys in bytewise order, at a single revision.
+    #[doc(hidden)]
     pub fn scan(&mut self, options: ScanOptions) -> Result<Scan<'_>, Error> {
         Ok(Scan {
             pager: self.pager(options, None),
@@ -98,11 +113,13 @@ impl Client {
     }
 
     /// Returns the number of keys in the range of `options` and the revision at which they were counted.
+    #[doc(hidden)]
     pub fn count(&mut self, options: &ScanOptions) -> Result<(u64, Index), Error> {
         run(self.pager(options.clone(), None).count())
     }
 
     /// Returns the number of keys that the range of `options` had at `revision`, which needs history.
+    #[doc(hidden)]
     pub fn count_at(&mut self, options: &ScanOptions, revision: Index) -> Result<u64, Error> {
         run(self.pager(options.clone(), Some(revision)).count()).map(|(count, _)| count)
     }

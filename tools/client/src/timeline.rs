@@ -60,26 +60,29 @@ pub struct Differences<'a> {
 }
 
 /// One page of differences, owned.
-pub(crate) struct DifferencePage {
-    pub(crate) differences: Vec<Difference>,
+struct DifferencePage {
+    differences: Vec<Difference>,
     /// The `skip` of the next page, or 0 on the last page.
-    pub(crate) skip: u64,
+    skip: u64,
     has_hidden: bool,
 }
 
 impl Client {
     /// Looks up the last revision at or before `time`, which is in seconds since 1970.
+    #[doc(hidden)]
     pub fn revision_at(&mut self, time: u64) -> Result<RevisionAt, Error> {
         self.call(Request::RevisionAt { time }, Call::default(), revision_at)?
     }
 
     /// Lists the revisions of a span that have changed its range, as far as the history has them.
+    #[doc(hidden)]
     pub fn revisions<'a>(&'a mut self, span: Span<'a>) -> Revisions<'a> {
         Revisions { client: InOneCluster::new(self), next: Some(span), page: VecDeque::new() }
     }
 
     /// Lists the keys that a span has changed. Fails with [`Reason::Compacted`](crate::Reason::Compacted) as soon as
     /// the history no longer has the revision before the span.
+    #[doc(hidden)]
     pub fn differences<'a>(&'a mut self, span: Span<'a>) -> Differences<'a> {
         Differences { client: InOneCluster::new(self), next: Some(span), page: VecDeque::new(), has_hidden: false }
     }
@@ -134,7 +137,7 @@ impl Iterator for Differences<'_> {
 
 /// Returns the summaries of the span's newest revisions, and the span of the others if any are left. A revision that
 /// takes several pages is read to its end.
-pub(crate) async fn next_revisions<'a>(
+async fn next_revisions<'a>(
     caller: &mut impl Caller,
     mut span: Span<'a>,
 ) -> Result<(Vec<RevisionSummary>, Option<Span<'a>>), Error> {
@@ -161,7 +164,7 @@ pub(crate) async fn next_revisions<'a>(
     }
 }
 
-pub(crate) fn difference_page(reply: &Reply<'_>) -> Result<DifferencePage, Error> {
+fn difference_page(reply: &Reply<'_>) -> Result<DifferencePage, Error> {
     let ReplyBody::Differences(page) = &reply.body else {
         return Err(Error::unexpected("the reply does not list differences"));
     };
@@ -178,7 +181,7 @@ pub(crate) fn difference_page(reply: &Reply<'_>) -> Result<DifferencePage, Error
     Ok(DifferencePage { differences: differences.collect(), skip: page.skip, has_hidden: page.has_hidden })
 }
 
-pub(crate) fn revision_at(reply: &Reply<'_>) -> Result<RevisionAt, Error> {
+fn revision_at(reply: &Reply<'_>) -> Result<RevisionAt, Error> {
     match reply.body {
         ReplyBody::RevisionAt(found) => Ok(found),
         _ => Err(Error::unexpected("the reply does not name a revision")),

@@ -16,10 +16,11 @@ use crate::error::Error;
 
 /// The result of a transaction.
 #[derive(Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Decision {
     /// Whether all conditions were met. If so, the first list of steps was executed, otherwise the second.
     pub held: bool,
-    /// The log index of the transaction, or the revision that [`Client::read_transaction`] saw.
+    /// The log index of the transaction, or the revision that it saw if it only reads.
     pub revision: Index,
     results: Option<Vec<u8>>,
 }
@@ -27,6 +28,7 @@ pub struct Decision {
 impl Decision {
     /// Returns the result of each step, in order. Returns `None` if the original reply was lost and the session no longer stored the
     /// results when the retry arrived. A session stores 16 KiB of results.
+    #[doc(hidden)]
     pub fn results(&self) -> Option<Results<'_>> {
         self.results.as_deref().map(|results| Results::decode(results).expect("they were read before"))
     }
@@ -60,17 +62,19 @@ impl fmt::Debug for Shown<'_> {
 impl Client {
     /// Executes a transaction atomically at one revision. If a required step is refused, nothing is applied, and the error contains the
     /// step's position ([`More::Refused`](crate::More::Refused)). Positions count through the first list of steps and continue in the second.
+    #[doc(hidden)]
     pub fn transaction(&mut self, transaction: Transaction<'_>) -> Result<Decision, Error> {
         run(execute(self, transaction))
     }
 
     /// Executes a transaction that does not [write](Transaction::writes) as a linearizable read, which any node serves without a log entry.
+    #[doc(hidden)]
     pub fn read_transaction(&mut self, transaction: Transaction<'_>) -> Result<Decision, Error> {
         self.call(Request::ReadTransaction(transaction), Call::default(), decision)?
     }
 
     /// Removes all keys from `from` up to `to`, exclusive, atomically at one revision. An empty `to` means unbounded. Returns the number of removed
-    /// keys, which is `None` in the rare case that [`Decision::results`] describes, and the revision.
+    /// keys and the revision. The number is `None` in the rare case that the reply was lost, and the session no longer had it.
     pub fn remove_range(&mut self, from: &[u8], to: &[u8]) -> Result<(Option<u64>, Index), Error> {
         run(remove_range(self, from, to))
     }
@@ -85,9 +89,10 @@ impl Client {
         self.open(Command::OpenLease { ttl_ms: millis(ttl) })
     }
 
-    /// Opens a [named lease](Command::OpenNamedLease), to which writes attach keys with [`Ttl::Named`](crate::Ttl::Named). It is renewed and closed
+    /// Opens a [named lease](Command::OpenNamedLease), to which writes attach keys with [`Ttl::Named`](protocol::transaction::Ttl::Named). It is renewed and closed
     /// by its id, like any lease. Fails with [`Status::Exists`](crate::Status::Exists) if an open lease has this name. The error's effect is
     /// unknown if an earlier attempt, whose reply was lost, may have opened that lease.
+    #[doc(hidden)]
     pub fn open_named_lease(&mut self, name: NonZeroU64, ttl: Duration) -> Result<SessionTerms, Error> {
         self.open(Command::OpenNamedLease { name: name.get(), ttl_ms: millis(ttl) })
     }
@@ -100,6 +105,7 @@ impl Client {
     }
 
     /// Returns all leases, sorted by id. Leases that open, close or expire during the call may or may not be included.
+    #[doc(hidden)]
     pub fn leases(&mut self) -> Result<Vec<OpenLease>, Error> {
         let mut all: Vec<OpenLease> = Vec::new();
         let mut caller = InOneCluster::new(self);

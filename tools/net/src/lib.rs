@@ -16,7 +16,8 @@ use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::time::Duration;
 
-use client::{Access, Address};
+use client::Access;
+use protocol::address::Address;
 
 pub use caller::{Caller, status_of};
 pub use page::Page;
@@ -99,9 +100,9 @@ impl From<ProtocolError> for io::Error {
 
 /// Fails unless all endpoints have the form `host:port`.
 pub fn check_endpoints(endpoints: &[String]) -> io::Result<()> {
-    let wrong = |endpoint: &String| match client::socket_path(endpoint) {
+    let wrong = |endpoint: &String| match client::internal::socket_path(endpoint) {
         Some(_) => Some("benchmarks use TCP: give host:port, not a Unix socket".to_owned()),
-        None => client::check_address(endpoint).err(),
+        None => protocol::address::check_address(endpoint).err(),
     };
     endpoints.iter().find_map(wrong).map_or(Ok(()), |why| Err(io::Error::new(ErrorKind::InvalidInput, why)))
 }

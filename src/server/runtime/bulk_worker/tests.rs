@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use base::disk::{Disk, VirtualDisk};
 use base::metrics::Metrics;
-use client::{FetchError, SnapshotFetch};
+use client::admin::{FetchError, SnapshotFetch};
 use engine::limits;
 use engine::node::snapshot_fetcher::Wanted;
 use engine::node::snapshot_worker::SnapshotOptions;

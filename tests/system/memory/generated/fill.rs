@@ -3,8 +3,12 @@
 use std::num::NonZeroU64;
 use std::time::Duration;
 
-use client::{Action, Client, Command, Error, HistoryAction, Operation, Reason, Request, ScanOptions, Step};
-use client::{Submission, Token, TransactionBuilder};
+use client::internal::{ScanOptions, Submission, Token};
+use client::{Client, Error, Reason};
+use protocol::command::{Command, Operation};
+use protocol::history::HistoryAction;
+use protocol::request::Request;
+use protocol::transaction::{Action, Step, TransactionBuilder};
 
 use super::draw::{ALL_KEYS, CLASS_VALUE_BYTES, STANDING_LEASES, key};
 
@@ -89,8 +93,11 @@ pub fn write_large(client: &mut Client, bytes: usize) {
     let value = vec![b'7'; bytes];
     for number in 0..4 {
         let key = key(CLASS_VALUE_BYTES.len() - 1, number);
-        let mut builder = client::TransactionBuilder::default();
-        builder.then(client::Step::change(client::Operation::Update { key: &key, value: &value }));
+        let mut builder = protocol::transaction::TransactionBuilder::default();
+        builder.then(protocol::transaction::Step::change(protocol::command::Operation::Update {
+            key: &key,
+            value: &value,
+        }));
         builder.make_large();
         client.transaction(builder.transaction()).expect("every member can carry it");
     }

@@ -27,10 +27,11 @@ use std::time::{Duration, Instant};
 
 use base::limits::memory::request_bytes_within;
 use base::random::SplitMix64;
-use client::{Client, HistoryAction, NodeId, Reason};
-use protocol::SessionId;
+use client::{Client, Reason};
 use protocol::format::Hello;
+use protocol::history::HistoryAction;
 use protocol::request::Request;
+use protocol::{NodeId, SessionId};
 use rustls::ClientConfig;
 use testkit::Ports;
 
@@ -238,7 +239,7 @@ impl Nodes {
         (0..3).for_each(|node| nodes.start_node(node));
         nodes.cluster.wait_caught_up();
         let mut client = nodes.cluster.client(TIMEOUT);
-        client.lead(Some(NodeId(0))).expect("node 0 can lead");
+        client.admin().lead(Some(NodeId(0))).expect("node 0 can lead");
         client.change_history(HistoryAction::On).expect("history can be turned on");
         nodes.cluster.wait_caught_up();
         Some(nodes)

@@ -24,7 +24,7 @@ fn every_command_of_every_port_has_a_generator() {
     cluster.start_node_with(0, &flags.each_ref().map(String::as_str));
     cluster.wait_caught_up();
     let mut client = cluster.client(super::TIMEOUT);
-    let revision = client.change_history(client::HistoryAction::On).expect("history can be turned on").0;
+    let revision = client.change_history(protocol::history::HistoryAction::On).expect("history can be turned on").0;
     super::fill::open_standing_leases(&mut client, || true);
     let known =
         Known { keys: [4; 5], revision, peer_url: format!("http://{}", cluster.ports.peer(0)), large_bytes: None };

@@ -98,7 +98,7 @@ impl Globals {
             if addresses.is_empty() {
                 return Err(format!("{name}no endpoints; write HOST:PORT,... for example 127.0.0.1:7400"));
             }
-            let wrong = addresses.iter().find_map(|address| client::check_endpoint(address).err());
+            let wrong = addresses.iter().find_map(|address| client::internal::check_endpoint(address).err());
             if let Some(why) = wrong {
                 return Err(format!("{name}{why}"));
             }

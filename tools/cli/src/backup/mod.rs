@@ -11,8 +11,9 @@ use std::process::ExitCode;
 use backup_reader::{BackupError, BackupReader};
 use base::exit_code;
 use clap::Args;
-use client::{Access, ClusterId, Index, Settings};
+use client::{Access, Index, Settings};
 use notation::Point;
+use protocol::ClusterId;
 
 use crate::args::{ClientCommand, ExportArgs, Globals, ScanArgs};
 use crate::history;

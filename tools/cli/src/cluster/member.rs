@@ -4,9 +4,10 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use base::exit_code;
-use client::{Address, Client};
+use client::Client;
 use health::{Finding, Kind, PairStatus, Voters};
 use protocol::NodeId;
+use protocol::address::Address;
 use protocol::fitness::DEFAULT_PRIORITY;
 use protocol::format::Member;
 use protocol::members::{MemberAction, MemberChange, MemberState, Members, Vote, WaitingNode};
@@ -41,7 +42,7 @@ pub(crate) fn run(
         MemberVerb::Check { ids_below } => return check(client, globals, *ids_below),
         MemberVerb::Lead { node } => {
             let subject = node.map_or_else(|| "lead".to_owned(), |node| format!("node {node}"));
-            let leader = client.lead(node.map(NodeId)).map_err(|error| failed(&error, &subject))?;
+            let leader = client.admin().lead(node.map(NodeId)).map_err(|error| failed(&error, &subject))?;
             output::applied(&match globals.output {
                 Output::Json => json!({ "leader": leader.0 }).to_string(),
                 Output::Text => format!("node {leader} leads"),
@@ -126,7 +127,7 @@ fn poll(client: &mut Client, only_known: bool) -> Result<Cluster, Report> {
     for report in &reports {
         // A node without a cluster lists only what its own settings say.
         let Some(status) = report.status.as_ref().ok().filter(|status| status.cluster.0 != 0) else { continue };
-        let said = match client.members(&report.address) {
+        let said = match client.admin().members(&report.address) {
             Ok(said) => said,
             Err(error) if error.denial().is_some() => return Err(Report::of(&error, "member")),
             Err(_) => continue,
@@ -384,7 +385,7 @@ fn admit(
     let (client_address, peer_address) = (&*member.client_address, &*member.peer_address);
     let action = MemberAction::Admit { is_to_vote, client_address, peer_address };
     let change = MemberChange { action, is_rehearsal, node: member.id, incarnation: member.incarnation };
-    client.change_members(change).map_err(|error| not_admitted(&cluster, &error, id))?;
+    client.admin().change_members(change).map_err(|error| not_admitted(&cluster, &error, id))?;
     if is_rehearsal {
         return print_dry_run(globals, id, "can be admitted", &cluster, Some(is_to_vote));
     }
@@ -498,7 +499,7 @@ fn change(
         check_reachable(&cluster.members, id, [client_address, peer_address])?;
     }
     let change = MemberChange { action, is_rehearsal, node: state.member.id, incarnation: state.member.incarnation };
-    client.change_members(change).map_err(|error| failed(&error, &format!("node {id}")))?;
+    client.admin().change_members(change).map_err(|error| failed(&error, &format!("node {id}")))?;
     if is_rehearsal {
         let (what, votes) = match change.action {
             MemberAction::Remove => ("can be removed", Some(false)),
@@ -606,33 +607,24 @@ mod tests {
 
     #[test]
     fn an_unknown_outcome_is_looked_up_in_the_member_list() {
-        let error = client::Error {
-            status: protocol::reply::Status::Unknown,
-            reason: Reason::None,
-            effect: Effect::Unknown,
-            cause: client::Cause::Deadline,
-            leader: None,
-            endpoint: None,
-            message: String::new(),
-            attempts: 1,
-            more: client::More::Nothing,
-        };
+        let error = client::internal::error(
+            protocol::reply::Status::Unknown,
+            Reason::None,
+            Effect::Unknown,
+            client::Cause::Deadline,
+        );
         assert!(failed(&error, "node 1").hint.starts_with("`raftkv member list`"));
     }
 
     #[test]
     fn an_admission_without_a_majority_does_not_recommend_itself() {
-        let error = client::Error {
-            status: protocol::reply::Status::NotExecuted,
-            reason: Reason::Forming,
-            effect: Effect::None,
-            cause: client::Cause::Deadline,
-            leader: None,
-            endpoint: None,
-            message: "`raftkv member replace 1` admits the new one".to_owned(),
-            attempts: 1,
-            more: client::More::Nothing,
-        };
+        let mut error = client::internal::error(
+            protocol::reply::Status::NotExecuted,
+            Reason::Forming,
+            Effect::None,
+            client::Cause::Deadline,
+        );
+        error.message = "`raftkv member replace 1` admits the new one".to_owned();
         let report = not_admitted(&cluster("db", 1), &error, 1);
         assert_eq!(report.what, "node 1 cannot be admitted, because no majority answers");
         assert!(report.hint.contains("raftkv recover") && !report.hint.contains("replace"), "{}", report.hint);

@@ -132,8 +132,10 @@ fn parse(text: &str) -> Result<Settings, (usize, String)> {
         let values = values
             .filter(|values| !values.is_empty())
             .ok_or_else(|| (line, format!("`{key}` needs a value in quotes")))?;
-        if let Some(why) =
-            values.iter().filter(|_| key == ENDPOINTS).find_map(|address| client::check_endpoint(address).err())
+        if let Some(why) = values
+            .iter()
+            .filter(|_| key == ENDPOINTS)
+            .find_map(|address| client::internal::check_endpoint(address).err())
         {
             return Err((line, why));
         }

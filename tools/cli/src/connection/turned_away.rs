@@ -36,7 +36,7 @@ pub fn explain(report: Report, globals: &Globals) -> Report {
 /// Each address gets a thread, because neither a name lookup nor a connection may outlast the timeout.
 fn first_that_closes(endpoints: Vec<String>, timeout: Duration) -> Option<String> {
     let (sender, receiver) = mpsc::channel();
-    for address in endpoints.into_iter().filter(|endpoint| client::socket_path(endpoint).is_none()) {
+    for address in endpoints.into_iter().filter(|endpoint| client::internal::socket_path(endpoint).is_none()) {
         let sender = sender.clone();
         // Without a thread, the report stays as it is.
         let _ = std::thread::Builder::new().spawn(move || closes(&address).then(|| sender.send(address)));

@@ -6,9 +6,10 @@ use std::str::FromStr;
 use std::time::{Duration, Instant};
 
 use base::exit_code;
-use client::{Client, Error, OpenLease, Reason, SessionId};
+use client::{Client, Error, Reason, SessionId};
 use diagnostics::{Lease, LeasePage, Query};
 use notation::Millis;
+use protocol::reply::OpenLease;
 use serde_json::json;
 use terminal::table;
 

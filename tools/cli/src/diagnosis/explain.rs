@@ -4,7 +4,8 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use base::exit_code;
-use client::{Client, Explained};
+use client::Client;
+use client::internal::Explained;
 use protocol::command::Command;
 use protocol::receipt::{MemberTimes, Receipt, Stage};
 use protocol::request::Request;

@@ -2,7 +2,8 @@
 
 use std::io::{BufWriter, StdoutLock, Write as _};
 
-use client::{Index, Stamp};
+use client::Index;
+use protocol::timeline::Stamp;
 
 use crate::output::report::Report;
 use crate::{output, text};

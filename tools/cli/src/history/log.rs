@@ -4,8 +4,9 @@ use std::process::ExitCode;
 
 use base::exit_code;
 use clap::Args;
-use client::{Index, RevisionAt, RevisionSummary, Span};
+use client::Index;
 use notation::Point;
+use protocol::timeline::{RevisionAt, RevisionSummary, Span};
 use serde_json::{Value, json};
 use terminal::ProgressLine;
 use terminal::table;

@@ -11,9 +11,10 @@ pub(crate) mod source;
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
-use client::{Client, Error, HistoryAction, HistoryStatus, Index, Reason, RevisionAt};
+use client::{Client, Error, Index, Reason};
 use notation::{Point, Secrets};
-use protocol::history::EVERYTHING;
+use protocol::history::{EVERYTHING, HistoryAction, HistoryStatus};
+use protocol::timeline::RevisionAt;
 use serde_json::{Value, json};
 
 use crate::args::{Globals, examples};

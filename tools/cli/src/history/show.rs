@@ -3,8 +3,9 @@
 use std::process::ExitCode;
 
 use base::exit_code;
-use client::{Stamp, Version};
+use client::Version;
 use notation::Secrets;
+use protocol::timeline::Stamp;
 use serde_json::{Value, json};
 
 use super::listing::Listing;

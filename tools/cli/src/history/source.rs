@@ -1,8 +1,10 @@
 //! The place that `get` and `history` read from, so that they show a cluster and a backup in the same way.
 
 use backup_reader::{BackupReader, KeyDifference};
-use client::{Client, Difference, Entry, Index, KeyExpiry, RevisionSummary, ScanOptions, Span, Stamp, Version};
+use client::internal::{Difference, ScanOptions};
+use client::{Client, Entry, Index, KeyExpiry, Version};
 use notation::Point;
+use protocol::timeline::{RevisionSummary, Span, Stamp};
 
 use crate::args::Globals;
 use crate::history::point;

@@ -178,16 +178,10 @@ mod tests {
         let lines =
             parse(&b"\n{\"op\":\"put\",\"key\":\"a\",\"value\":\"1\"}\n\n{\"op\":\"remove\",\"key\":\"b\"}"[..])
                 .expect("two");
-        let refusal = |status, position| client::Error {
-            status,
-            reason: Reason::None,
-            effect: Effect::None,
-            cause: Cause::Answered,
-            leader: None,
-            endpoint: None,
-            message: String::new(),
-            attempts: 1,
-            more: More::Refused(RefusedOperation { position, revision: Index(0) }),
+        let refusal = |status, position| {
+            let mut error = client::internal::error(status, Reason::None, Effect::None, Cause::Answered);
+            error.more = More::Refused(RefusedOperation { position, revision: Index(0) });
+            error
         };
         for (status, position, exit, what) in [
             (Status::Exists, 0, 4, "nothing was applied: line 2: the key `a` exists"),

@@ -7,7 +7,8 @@ use std::io::{BufWriter, Write as _};
 use std::process::ExitCode;
 
 use base::exit_code;
-use client::{Client, ScanItem, ScanOptions};
+use client::internal::ScanOptions;
+use client::{Client, ScanItem};
 use protocol::keys::prefix_end;
 use serde_json::json;
 

@@ -4,7 +4,8 @@ use std::io::{BufWriter, Write};
 use std::process::ExitCode;
 
 use base::exit_code;
-use client::{Client, Entry, Index, KeyExpiry, ScanOptions};
+use client::internal::ScanOptions;
+use client::{Client, Entry, Index, KeyExpiry};
 use serde_json::json;
 
 use crate::args::{Globals, Output, ScanArgs};

@@ -3,12 +3,11 @@
 use std::process::ExitCode;
 
 use base::exit_code;
-use client::{
-    Action, Client, Condition, Decision, Error, Expiry, KeyExpiry, More, Operation, Reason, Status, Step, StepResult,
-    TransactionBuilder, Ttl, Written,
-};
+use client::{Client, Decision, Error, Expiry, KeyExpiry, More, Reason, Status, Written};
 use protocol::Index;
+use protocol::command::Operation;
 use protocol::reply::{Effect, RefusedOperation};
+use protocol::transaction::{Action, Condition, Step, StepResult, TransactionBuilder, Ttl};
 use serde_json::{Value, json};
 
 use crate::args::{ExpiryArgs, Globals, Output, TtlArg};
@@ -35,7 +34,7 @@ pub(crate) fn change(client: &mut Client, operation: Operation<'_>, lasts: Ttl) 
     let step = Step { action: Action::Change(operation), lasts, may_be_refused: false };
     let decision = steps(client, &[], &[step], &[])?;
     let created = matches!(decision.results().and_then(|mut results| results.next()), Some(StepResult::Created));
-    Ok(Written { created, revision: decision.revision })
+    Ok(client::internal::written(created, decision.revision))
 }
 
 fn steps(
@@ -64,8 +63,14 @@ pub(crate) fn remove_unchanged(client: &mut Client, key: &[u8], revision: Index)
         Some(StepResult::Found { versioned, .. }) => versioned.revision,
         _ => Index(0),
     };
-    let more = More::Refused(RefusedOperation { position: 0, revision: found });
-    Err(Error { status: Status::ConditionFailed, reason: Reason::RevisionMismatch, more, ..no_key() })
+    let mut error = client::internal::error(
+        Status::ConditionFailed,
+        Reason::RevisionMismatch,
+        Effect::None,
+        client::Cause::Answered,
+    );
+    error.more = More::Refused(RefusedOperation { position: 0, revision: found });
+    Err(error)
 }
 
 /// Shows or changes a key's time to live.
@@ -116,17 +121,7 @@ fn words(end: &KeyExpiry) -> String {
 }
 
 fn no_key() -> Error {
-    Error {
-        status: Status::NotFound,
-        reason: Reason::None,
-        effect: Effect::None,
-        cause: client::Cause::Answered,
-        leader: None,
-        endpoint: None,
-        message: String::new(),
-        attempts: 1,
-        more: More::Nothing,
-    }
+    client::internal::error(Status::NotFound, Reason::None, Effect::None, client::Cause::Answered)
 }
 
 /// Adds `ttl_ms` or `owner` to a key's JSON object if the key has a TTL or a lease.

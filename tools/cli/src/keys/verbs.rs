@@ -4,10 +4,14 @@ use std::io::{IsTerminal, Write};
 use std::process::ExitCode;
 
 use base::exit_code;
-use client::{Client, Error, KeyRange, Operation, Rights, ScanOptions, Ttl, Written};
+use client::internal::ScanOptions;
+use client::{Client, Error, Written};
 use notation::Point;
-use protocol::command::Command;
+use protocol::command::{Command, Operation};
 use protocol::reply::Status;
+use protocol::roles::KeyRange;
+use protocol::transaction::Ttl;
+use protocol::users::Rights;
 use serde_json::json;
 
 use crate::args::{Globals, Output};
@@ -72,7 +76,7 @@ pub(crate) fn remove_unchanged(
     let needs = [Rights::WRITE, Rights::READ].map(|right| (right, KeyRange::one(&key)));
     let removed = removed.map_err(|error| denied::explain_needs(client, error, &needs));
     let revision = removed.map_err(|error| Report::of(&error, &text::name(&key)))?;
-    show_written(globals, "removed", &key, Written { created: false, revision })
+    show_written(globals, "removed", &key, client::internal::written(false, revision))
 }
 
 /// Removes all keys with a prefix at one revision, or only counts them.

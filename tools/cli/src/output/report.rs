@@ -3,7 +3,8 @@
 use std::process::ExitCode;
 
 use base::exit_code;
-use client::{Cause, Denial, Error, More, NodeReport};
+use client::internal::NodeReport;
+use client::{Cause, Denial, Error, More};
 use protocol::Index;
 use protocol::reply::{Effect, Reason, RefusedOperation, Status};
 use serde_json::json;
@@ -310,17 +311,9 @@ mod tests {
     use super::*;
 
     fn error(status: Status, reason: Reason, effect: Effect, cause: Cause) -> Error {
-        Error {
-            status,
-            reason,
-            effect,
-            cause,
-            leader: None,
-            endpoint: Some("127.0.0.1:7400".to_owned()),
-            message: String::new(),
-            attempts: 1,
-            more: More::Nothing,
-        }
+        let mut error = client::internal::error(status, reason, effect, cause);
+        error.endpoint = Some("127.0.0.1:7400".to_owned());
+        error
     }
 
     #[test]

@@ -3,8 +3,10 @@
 //! The result of a write is part of the replicated state, and records only that the write was denied. Every user may
 //! read its own permissions, so the client works out the rest.
 
-use client::{Client, Denial, Error, KeyRange, Rights};
+use client::{Client, Denial, Error};
 use protocol::command::Command;
+use protocol::roles::KeyRange;
+use protocol::users::Rights;
 
 use crate::security::role;
 use crate::security::user::view::Listing;
@@ -27,20 +29,20 @@ pub(crate) fn explain_write(client: &mut Client, error: Error, key: &[u8]) -> Er
 }
 
 /// Like [`explain`], for a request that needs each of these rights.
-pub(crate) fn explain_needs(client: &mut Client, error: Error, needs: &[(Rights, KeyRange)]) -> Error {
+pub(crate) fn explain_needs(client: &mut Client, mut error: Error, needs: &[(Rights, KeyRange)]) -> Error {
     if error.denial() != Some(Denial::Permission) {
         return error;
     }
     let Ok(listing) = Listing::fetch(client) else { return error };
     let who = listing.caller_name().map_or("an anonymous client".to_owned(), |name| format!("user {name}"));
     let lacking = needs.iter().find(|(right, keys)| !covers(&listing.keys_with(*right), keys));
-    let message = match lacking {
+    error.message = match lacking {
         Some((right, keys)) => format!("{who} may not {right} {}", describe(keys)),
         // The lease may be another user's, or the permissions may have changed since.
         None if error.message.is_empty() => format!("{who} was denied: {}", error.reason),
         None => format!("{who} was denied: {}", error.message),
     };
-    Error { message, ..error }
+    error
 }
 
 /// Whether the `granted` ranges together contain all `wanted` keys.

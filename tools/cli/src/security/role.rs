@@ -3,7 +3,9 @@
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
-use client::{Client, Error, KeyRange, Permission, Reason, Rights, Status, UserRole};
+use client::{Client, Error, Reason, Status};
+use protocol::roles::{KeyRange, Permission, Role as UserRole};
+use protocol::users::Rights;
 use serde_json::{Value, json};
 use terminal::table;
 
@@ -73,8 +75,8 @@ pub struct Keys {
 pub(crate) fn run(client: &mut Client, globals: &Globals, verb: &RoleVerb) -> Result<ExitCode, Report> {
     let (name, did, what, written) = match verb {
         RoleVerb::List => return list(client, globals),
-        RoleVerb::Add(Named { name }) => (name, "added", "the role".to_owned(), client.add_role(name)),
-        RoleVerb::Remove(Named { name }) => (name, "removed", "the role".to_owned(), client.remove_role(name)),
+        RoleVerb::Add(Named { name }) => (name, "added", "the role".to_owned(), client.admin().add_role(name)),
+        RoleVerb::Remove(Named { name }) => (name, "removed", "the role".to_owned(), client.admin().remove_role(name)),
         RoleVerb::Grant { role: Named { name }, rights, keys } => {
             let keys = keys.parse()?;
             if keys.bounds().is_none() {
@@ -83,12 +85,12 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, verb: &RoleVerb) -> Re
                 );
             }
             let what = format!("{rights} on {} to the role", show_keys(&keys));
-            (name, "granted", what, client.grant_permission(name, *rights, &keys))
+            (name, "granted", what, client.admin().grant_permission(name, *rights, &keys))
         }
         RoleVerb::Revoke { role: Named { name }, keys } => {
             let keys = keys.parse()?;
             let what = format!("the permission on {} from the role", show_keys(&keys));
-            (name, "revoked", what, client.revoke_permission(name, &keys))
+            (name, "revoked", what, client.admin().revoke_permission(name, &keys))
         }
     };
     let revision = written.map_err(|error| refused(&error, name))?.revision;

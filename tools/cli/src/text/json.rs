@@ -24,7 +24,7 @@ pub(crate) fn with_entry(mut object: Value, entry: &client::Entry) -> Value {
 }
 
 /// Adds a revision's time and author to a JSON object. Each is null if it is unknown.
-pub(crate) fn with_stamp(mut object: Value, stamp: &client::Stamp) -> Value {
+pub(crate) fn with_stamp(mut object: Value, stamp: &protocol::timeline::Stamp) -> Value {
     object["time"] = stamp.time.map(notation::rfc_3339).into();
     object["author"] = stamp.author.clone().into();
     object

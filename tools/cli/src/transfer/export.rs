@@ -5,7 +5,8 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use base::exit_code;
-use client::{Client, Error, Index, ScanOptions};
+use client::internal::ScanOptions;
+use client::{Client, Error, Index};
 use protocol::reply::NodeStatus;
 use protocol::request::ReadMode;
 use serde_json::json;

@@ -8,10 +8,12 @@ use std::sync::mpsc::{Receiver, TryRecvError};
 use std::time::Duration;
 
 use base::exit_code;
-use client::{Client, Completion, Error, Operation, Step, Submission, Token, TransactionBuilder, Ttl};
-use protocol::command::Command;
+use client::internal::{Completion, Submission, Token};
+use client::{Client, Error};
+use protocol::command::{Command, Operation};
 use protocol::reply::{Effect, Status};
 use protocol::request::Request;
+use protocol::transaction::{Step, TransactionBuilder, Ttl};
 use serde_json::json;
 use terminal::ProgressLine;
 
@@ -411,7 +413,7 @@ fn result_not_printed(tally: &Tally, said: &str, error: &std::io::Error) -> Repo
 
 #[cfg(test)]
 mod tests {
-    use client::{Cause, More};
+    use client::Cause;
     use protocol::reply::Reason;
 
     use super::*;
@@ -439,16 +441,13 @@ mod tests {
 
     #[test]
     fn a_possibly_imported_record_is_reported_before_unapplied_ones() {
-        let error = |effect| Error {
-            status: if effect == Effect::None { Status::NotExecuted } else { Status::Unknown },
-            reason: Reason::NoLeader,
-            effect,
-            cause: Cause::Answered,
-            leader: None,
-            endpoint: None,
-            message: String::new(),
-            attempts: 1,
-            more: More::Nothing,
+        let error = |effect| {
+            client::internal::error(
+                if effect == Effect::None { Status::NotExecuted } else { Status::Unknown },
+                Reason::NoLeader,
+                effect,
+                Cause::Answered,
+            )
         };
         let mut tally = Tally::default();
         for (line, effect, told) in [

@@ -6,7 +6,9 @@
 
 use std::collections::BTreeSet;
 
-use client::{Condition, Effect, Error, Index, More, Operation, Reason, Status, Step, TransactionBuilder, Ttl};
+use client::{Effect, Error, Index, More, Reason, Status};
+use protocol::command::Operation;
+use protocol::transaction::{Condition, Step, TransactionBuilder, Ttl};
 
 use super::cluster::Cluster;
 use super::kubernetes::EncryptionKeys;

@@ -6,7 +6,10 @@
 use std::time::Instant;
 
 use backup_reader::{BackupReader, KeyDifference, KeyVersions};
-use client::{Entry, Error, HistoryStatus, Index, PastKey, RevisionAt, RevisionSummary, Span, Version};
+use client::internal::PastKey;
+use client::{Entry, Error, Index, Version};
+use protocol::history::HistoryStatus;
+use protocol::timeline::{RevisionAt, RevisionSummary, Span};
 
 use super::cluster::{Change, ChangePage, State, Stored, VersionPage, local_error};
 use crate::history::source::{self, Source};

@@ -4,8 +4,9 @@
 use std::path::Path;
 
 use backup_reader::BackupError;
-use client::{ClusterId, Expiry, Index};
+use client::{Expiry, Index};
 use notation::{Dated, Point};
+use protocol::ClusterId;
 use protocol::reply::Item;
 
 use crate::backup::ArchiveArgs;

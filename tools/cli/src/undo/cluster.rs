@@ -4,12 +4,15 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use client::{
-    Client, ClusterId, Command, Completion, Effect, Entry, Error, HistoryStatus, Index, KeyExpiry, Reply, ReplyBody,
-    Request, RevisionAt, RevisionSummary, ScanOptions, SessionId, Span, Status, Submission, Token, TransactionBuilder,
-};
-use protocol::reply::Versioned;
-use protocol::timeline::{DifferencePage, KeyState};
+use client::internal::{Completion, ScanOptions, Submission, Token, owned};
+use client::{Client, Effect, Entry, Error, Index, KeyExpiry, SessionId, Status};
+use protocol::ClusterId;
+use protocol::command::Command;
+use protocol::history::HistoryStatus;
+use protocol::reply::{Reply, ReplyBody};
+use protocol::request::Request;
+use protocol::timeline::{DifferencePage, KeyState, RevisionAt, RevisionSummary, Span};
+use protocol::transaction::TransactionBuilder;
 use protocol::watch::Happened;
 
 use super::archived::Archived;
@@ -246,7 +249,7 @@ impl Cluster for Remote<'_> {
     }
 
     fn user(&mut self) -> Result<String, Error> {
-        let list = self.client.users()?;
+        let list = self.client.admin().users()?;
         let caller = list.users.into_iter().find(|user| user.id == list.caller);
         // Only the caller on a node's Unix socket is not in the list.
         Ok(caller.map_or("(local)".to_owned(), |user| user.name))
@@ -361,22 +364,11 @@ fn or_missing<T>(error: Error) -> Result<Option<T>, Error> {
     (error.status == Status::NotFound).then_some(None).ok_or(error)
 }
 
-pub(super) fn owned(versioned: &Versioned<'_>) -> Entry {
-    let Versioned { value, revision, create_revision, version } = *versioned;
-    Entry { value: value.to_vec(), revision, create_revision, version }
-}
-
 /// A failure in this process, after which the outcome of the requests in flight is unknown.
 pub(super) fn local_error(message: String) -> Error {
-    Error {
-        status: Status::Internal,
-        reason: client::Reason::None,
-        effect: Effect::Unknown,
-        cause: client::Cause::Answered,
-        leader: None,
-        endpoint: None,
-        message,
-        attempts: 0,
-        more: client::More::Nothing,
-    }
+    let mut error =
+        client::internal::error(Status::Internal, client::Reason::None, Effect::Unknown, client::Cause::Answered);
+    error.message = message;
+    error.attempts = 0;
+    error
 }

@@ -34,8 +34,10 @@ use std::str::FromStr;
 
 use base::exit_code;
 use clap::{ArgGroup, Args};
-use client::{Client, Error, HistoryStatus, Index, Reason, Span};
+use client::{Client, Error, Index, Reason};
 use notation::Point;
+use protocol::history::HistoryStatus;
+use protocol::timeline::Span;
 
 use crate::args::Globals;
 use crate::backup::{ArchiveArgs, ReaderRequest};

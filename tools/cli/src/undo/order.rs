@@ -14,7 +14,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use client::{CompareTarget, Comparison, Condition, Index, TransactionBuilder};
+use client::Index;
+use protocol::transaction::{CompareTarget, Comparison, Condition, TransactionBuilder};
 
 use super::kubernetes;
 use super::plan::Write;

@@ -4,9 +4,9 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
 use base::exit_code;
-use client::HistoryStatus;
 use notation::Point;
 use protocol::Entry;
+use protocol::history::HistoryStatus;
 use serde::{Deserialize, Serialize};
 
 use super::cluster::Cluster;

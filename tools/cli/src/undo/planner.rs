@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::Path;
 
 use base::exit_code;
-use client::{Expiry, Index, Span};
+use client::{Expiry, Index};
+use protocol::timeline::Span;
 
 use super::backup::OpenBackup;
 use super::cluster::{Change, READS_MAX, State, Stored, local_error};

@@ -3,8 +3,9 @@
 use std::path::PathBuf;
 
 use base::exit_code;
-use client::{HistoryStatus, Index};
+use client::Index;
 use notation::{Dated, Point};
+use protocol::history::HistoryStatus;
 
 use super::cluster::Cluster;
 use super::kubernetes::{self, Deletion};

@@ -89,12 +89,14 @@ impl AsyncTransaction {
     }
 
     /// Adds any condition.
+    #[doc(hidden)]
     pub fn condition(mut self, condition: Condition<'_>) -> Self {
         self.is_valid &= self.builder.condition(condition);
         self
     }
 
     /// Reads a key. Its value is among the [`Decision::results`].
+    #[doc(hidden)]
     pub fn get(self, key: impl AsRef<[u8]>) -> Self {
         self.step(Step::get(key.as_ref()))
     }
@@ -125,6 +127,7 @@ impl AsyncTransaction {
     }
 
     /// Adds any step, such as one with a TTL or a range.
+    #[doc(hidden)]
     pub fn step(mut self, step: Step<'_>) -> Self {
         self.is_valid &= if self.is_otherwise { self.builder.otherwise(step) } else { self.builder.then(step) };
         self

@@ -22,10 +22,13 @@ use crate::limits::SESSIONS_MAX;
 pub struct Number {
     /// The cluster that has opened the session, or 0 if it is not known. Another cluster may give the same id to another
     /// client.
+    #[doc(hidden)]
     pub cluster: ClusterId,
     /// The session.
+    #[doc(hidden)]
     pub session: SessionId,
     /// The write's sequence number within the session.
+    #[doc(hidden)]
     pub sequence: Sequence,
 }
 

@@ -10,9 +10,9 @@ fn public_types_keep_their_auto_traits() {
     macro_rules! check {
         ($($name:ty),*) => { $(is_thread_safe::<$name>();)* };
     }
-    check!(Client, Pipeline, Settings, Access, Tls, TlsError, Error, Denial, Entry, Written, NodeReport);
-    check!(ScanOptions, ScanItem, Election, Queue, WatchOptions, Event, Decision);
-    check!(Lease, Lock<'static>, Watch, Job<'static>, Scan<'static>);
+    check!(Client, Pipeline, Settings, Access, Tls, TlsError, Error, Denial, Entry, Written);
+    check!(ScanItem, Election, Queue, WatchOptions, Event, Decision);
+    check!(Lease, Lock<'static>, Watch, Job<'static>, admin::Admin<'static>);
     check!(AsyncClient, AsyncLease, AsyncLock, AsyncElection, AsyncQueue, AsyncJob, AsyncWatch);
     check!(AsyncScan, AsyncTransaction, Leader, ConnectionState, Entries, Draft, Mirror, Registration);
 }

@@ -9,7 +9,7 @@ use protocol::Index;
 use protocol::format::{Hello, HelloReply, Refusal};
 use protocol::reply::Reason;
 use protocol::snapshot::{Chunk, Transfer};
-use raftkv_client::{FetchError, SnapshotFetch};
+use raftkv_client::admin::{FetchError, SnapshotFetch};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 

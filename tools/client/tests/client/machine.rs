@@ -4,7 +4,7 @@
 use protocol::RequestId;
 use protocol::reply::{Effect, Reason, Status};
 use raftkv_client::Cause;
-use raftkv_client::machine::{
+use raftkv_client::internal::machine::{
     Action, ConnectionId, EndpointId, Failure, Input, Kind, OperationResult, Settings, Span, Time, Token,
 };
 

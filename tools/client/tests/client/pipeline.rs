@@ -15,7 +15,8 @@ use protocol::reply::{
 };
 use protocol::request::{Incoming, Request, ViewId};
 use protocol::{ClusterId, Index, NodeId, RequestId, SessionId};
-use raftkv_client::{Cause, Client, ScanOptions, Settings};
+use raftkv_client::internal::ScanOptions;
+use raftkv_client::{Cause, Client, Settings};
 
 /// Starts a node that replies to each request with `answer` and stops for good when that returns `None`. Returns the node's address.
 fn node(answer: impl Fn(&Incoming<'_>) -> Option<Reply<'static>> + Send + 'static) -> String {

@@ -2,7 +2,7 @@
 
 use protocol::RequestId;
 use protocol::reply::{Effect, Reason, SessionTerms, Status};
-use raftkv_client::machine::{
+use raftkv_client::internal::machine::{
     Action, ConnectionId, Failure, Input, Kind, Machine, Number, OperationResult, Settings, Span, Time, Token,
 };
 

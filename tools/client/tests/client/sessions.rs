@@ -5,7 +5,7 @@ use protocol::command::Command;
 use protocol::reply::{Effect, Reason, SessionTerms, Status};
 use protocol::{ClusterId, RequestId, Sequence, SessionId};
 use raftkv_client::Cause;
-use raftkv_client::machine::{Action, Input, Kind, Number, OperationResult, Own, SessionName, Settings};
+use raftkv_client::internal::machine::{Action, Input, Kind, Number, OperationResult, Own, SessionName, Settings};
 
 use crate::rig::{MS, Rig, Sent, answered, connect, failure, send};
 

@@ -1,7 +1,7 @@
 //! A node's silence counts across operations, and ends its connection unless the node answers a probe.
 
 use protocol::reply::{Reason, Status};
-use raftkv_client::machine::{Action, Input, Kind, Settings, Time, Token};
+use raftkv_client::internal::machine::{Action, Input, Kind, Settings, Time, Token};
 
 use crate::rig::{MS, Rig, Sent, answered, connect, failure, send};
 

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 
-use raftkv_client::protocol::command::Command;
-use raftkv_client::protocol::format::{Hello, HelloReply};
-use raftkv_client::protocol::frame;
-use raftkv_client::protocol::reply::{Effect, Reason, Reply, ReplyBody, ReplyHeader, SessionTerms, Status, Versioned};
-use raftkv_client::protocol::request::{Incoming, Request};
-use raftkv_client::protocol::{Index, SessionId};
+use protocol::command::Command;
+use protocol::format::{Hello, HelloReply};
+use protocol::frame;
+use protocol::reply::{Effect, Reason, Reply, ReplyBody, ReplyHeader, SessionTerms, Status, Versioned};
+use protocol::request::{Incoming, Request};
+use protocol::{Index, SessionId};
 
 #[derive(Default)]
 struct FakeStore {
@@ -67,7 +67,7 @@ impl FakeStore {
                 if is_known {
                     self.answer(&Request::decode(&frame).expect("a request"), &mut out);
                 } else {
-                    HelloReply::Accepted(Hello { cluster: raftkv_client::ClusterId(1), ..Hello::client() }).encode(&mut out);
+                    HelloReply::Accepted(Hello { cluster: protocol::ClusterId(1), ..Hello::client() }).encode(&mut out);
                     is_known = true;
                 }
             }

@@ -7,7 +7,8 @@ mod target;
 use std::process::ExitCode;
 
 use base::exit_code;
-use client::{Client, NodeReport};
+use client::Client;
+use client::internal::NodeReport;
 use protocol::reply::Effect;
 use serde_json::json;
 
@@ -32,7 +33,7 @@ pub(crate) fn take(client: &mut Client, globals: &Globals, arguments: &TakeArgs)
         (None, [only]) => Some(only.clone()),
         (None, _) => leader(&client.status_all()),
     };
-    let taken = client.take_snapshot(address.as_deref()).map_err(|error| not_taken(&error))?;
+    let taken = client.admin().take_snapshot(address.as_deref()).map_err(|error| not_taken(&error))?;
     let (node, index, bytes) = (taken.node, taken.last.index, taken.bytes);
     let file = format!("snapshot-{:016x}", index.0);
     let text = format!(

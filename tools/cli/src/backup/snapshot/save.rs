@@ -9,7 +9,9 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use base::exit_code;
-use client::{Access, Cause, Client, FetchError, ScanOptions, SnapshotFetch, SnapshotFile};
+use client::admin::{FetchError, SnapshotFetch, SnapshotFile};
+use client::internal::ScanOptions;
+use client::{Access, Cause, Client};
 use protocol::reply::{Effect, NodeStatus, Reason, Role};
 use protocol::snapshot::GoneReason;
 use protocol::{ClusterId, Index};
@@ -266,7 +268,7 @@ fn newest_since(
         drop(fetch);
         progress.say(&format!("the node at {address} is writing a snapshot ..."));
         progress.restart();
-        match client.take_snapshot(Some(address)) {
+        match client.admin().take_snapshot(Some(address)) {
             Ok(_) => {}
             Err(error) if error.cause == Cause::Deadline || error.reason == Reason::Deadline => {}
             Err(error) => return Err(super::not_taken(&error)),
@@ -365,7 +367,7 @@ fn print_result(
     saved: &Saved,
     removed: &[PathBuf],
 ) -> Result<ExitCode, Report> {
-    let SnapshotFile { index, bytes, hash } = saved.file;
+    let SnapshotFile { index, bytes, hash, .. } = saved.file;
     let removed = Vec::from_iter(removed.iter().map(|path| path.to_string_lossy()));
     let pruned: String = removed.iter().map(|path| format!("\nremoved {path}")).collect();
     let said = match globals.output {

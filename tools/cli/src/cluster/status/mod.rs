@@ -12,7 +12,8 @@ use std::collections::BTreeMap;
 use std::process::ExitCode;
 
 use base::exit_code;
-use client::{Client, NodeReport};
+use client::Client;
+use client::internal::NodeReport;
 use diagnostics::{FromJson as _, Query};
 use health::Finding;
 use protocol::reply::{NodeStatus, Role};
@@ -240,17 +241,13 @@ mod tests {
     }
 
     fn down(address: &str) -> NodeReport {
-        let error = client::Error {
-            status: protocol::reply::Status::NotExecuted,
-            reason: protocol::reply::Reason::None,
-            effect: protocol::reply::Effect::None,
-            cause: client::Cause::Unreachable,
-            leader: None,
-            endpoint: None,
-            message: String::new(),
-            attempts: 0,
-            more: client::More::Nothing,
-        };
+        let mut error = client::internal::error(
+            protocol::reply::Status::NotExecuted,
+            protocol::reply::Reason::None,
+            protocol::reply::Effect::None,
+            client::Cause::Unreachable,
+        );
+        error.attempts = 0;
         NodeReport { address: address.to_owned(), status: Err(error) }
     }
 

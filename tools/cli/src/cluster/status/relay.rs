@@ -3,7 +3,8 @@
 //! A socket gives access to its own node only, so under TLS or with users the other nodes deny the client. That says
 //! nothing about their health. The node can ask them over the peer port instead.
 
-use client::{Client, Denial, NodeReport};
+use client::internal::NodeReport;
+use client::{Client, Denial};
 use diagnostics::{FromJson as _, Query, Statuses, Text};
 use protocol::frame;
 use protocol::reply::{NodeStatus, Reply, ReplyBody};
@@ -24,7 +25,7 @@ pub(crate) fn fill_in(client: &mut Client, reports: &mut [NodeReport]) {
 
 /// Returns the statuses with the client addresses under which the socket's node lists their members.
 fn ask(client: &mut Client, reports: &[NodeReport]) -> Option<Vec<(String, NodeStatus)>> {
-    let mut sockets = reports.iter().filter(|report| client::socket_path(&report.address).is_some());
+    let mut sockets = reports.iter().filter(|report| client::internal::socket_path(&report.address).is_some());
     let (socket, own) = sockets.find_map(|report| Some((&report.address, report.status.as_ref().ok()?)))?;
     let json = client.diagnostics(socket, &Query::Statuses.to_string()).ok()?;
     let with_address = |status: NodeStatus| {

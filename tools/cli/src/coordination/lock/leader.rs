@@ -19,7 +19,7 @@ type Leader = (Vec<u8>, Index);
 
 pub(super) fn show(globals: &Globals, name: &[u8]) -> Result<ExitCode, Report> {
     let mut client = connect(globals)?;
-    let leader = client::holder(&mut client, name).map_err(|error| Report::of(&error, &text::name(name)))?;
+    let leader = client::internal::holder(&mut client, name).map_err(|error| Report::of(&error, &text::name(name)))?;
     if leader.is_none() {
         let hint = "`raftkv elect NAME VALUE` campaigns for it";
         return Err(Report::new("NOT_FOUND", exit_code::NOT_FOUND, no_leader(name), hint));
@@ -46,7 +46,7 @@ pub(super) fn follow(globals: &Globals, name: &[u8]) -> Result<ExitCode, Report>
         if !(is_complete && is_outdated) {
             continue;
         }
-        let leader = match client::holder(&mut client, name) {
+        let leader = match client::internal::holder(&mut client, name) {
             Ok(leader) => leader,
             Err(error) if error.denial().is_some() => return Err(Report::of(&error, &text::name(name))),
             // A watch gets an event every second while the cluster works, so the read is soon repeated.

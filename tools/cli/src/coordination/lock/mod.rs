@@ -7,8 +7,10 @@ use std::process::{ExitCode, ExitStatus};
 use std::time::{Duration, Instant};
 
 use base::exit_code;
-use client::{Client, KeyRange, Lease, Lock, Rights, Settings};
+use client::{Client, Lease, Lock, Settings};
 use protocol::reply::{Effect, Reason};
+use protocol::roles::KeyRange;
+use protocol::users::Rights;
 use serde_json::json;
 
 use crate::args::{ElectArgs, Globals, LockArgs, Output};
@@ -51,7 +53,9 @@ pub(crate) fn lock(globals: &Globals, arguments: &LockArgs) -> Result<ExitCode, 
             Err(Report::new("STOPPED", exit_code::NOT_APPLIED, what, "run it again to continue waiting"))
         }
         Err(GaveUp::TimeIsUp) => {
-            let has = connect(globals).ok().and_then(|mut client| client::holder(&mut client, &name).ok().flatten());
+            let has = connect(globals)
+                .ok()
+                .and_then(|mut client| client::internal::holder(&mut client, &name).ok().flatten());
             // etcd's clients give their keys no value.
             let has = has.filter(|(who, _)| !who.is_empty()).map(|(who, _)| format!(" by {}", text::show(&who)));
             let has = has.unwrap_or_else(|| "; `raftkv lock list` shows by whom".to_owned());

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use client::HistoryStatus;
 use diagnostics::{DoctorFacts, Machine, Percentiles, Unsupported};
+use protocol::history::HistoryStatus;
 use serde::{Serialize, Serializer};
 
 use crate::cluster::status::Row;

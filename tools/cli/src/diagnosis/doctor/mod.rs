@@ -41,7 +41,7 @@ fn of_cluster(globals: &Globals) -> Result<Vec<Check>, Report> {
         },
     })?;
     let nodes = status::rows(&reports, globals.endpoints.is_empty());
-    let has_socket = nodes.iter().any(|node| client::socket_path(&node.address).is_some());
+    let has_socket = nodes.iter().any(|node| client::internal::socket_path(&node.address).is_some());
     let (mut checks, mut facts) = (checks::of_statuses(&nodes), Vec::new());
     for (node, status) in nodes.iter().filter_map(|node| Some((node, node.status.as_ref()?))) {
         match (Source { client, address: node.address.clone() }).ask::<DoctorFacts>(&Query::DoctorFacts) {

@@ -6,8 +6,9 @@ mod tests;
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use client::{Client, Error, Index, RevisionAt};
+use client::{Client, Error, Index};
 use notation::{Dated, Point};
+use protocol::timeline::RevisionAt;
 
 use crate::args::Globals;
 use crate::output;

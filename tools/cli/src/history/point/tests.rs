@@ -4,11 +4,13 @@ use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 
 use clap::Parser;
-use client::{Client, Effect, Index, Reason, Reply, ReplyBody, Request, RevisionAt, Settings, Status};
+use client::{Client, Effect, Index, Reason, Settings, Status};
 use notation::Point;
 use protocol::format::{Hello, HelloReply};
 use protocol::frame;
-use protocol::reply::ReplyHeader;
+use protocol::reply::{Reply, ReplyBody, ReplyHeader};
+use protocol::request::Request;
+use protocol::timeline::RevisionAt;
 
 use crate::args::Globals;
 

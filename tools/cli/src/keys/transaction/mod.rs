@@ -6,8 +6,9 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use base::exit_code;
-use client::{Client, Decision, Error, More, StepResult, Transaction};
+use client::{Client, Decision, Error, More};
 use protocol::command::Command;
+use protocol::transaction::{StepResult, Transaction};
 use serde_json::{Value, json};
 
 use crate::args::{Globals, Output};

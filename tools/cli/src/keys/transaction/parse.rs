@@ -2,11 +2,10 @@
 
 use std::io::Read;
 
-use client::{
-    Action, Client, CompareTarget, Comparison, Condition, Operation, RangeRead, SessionId, Step, TransactionBuilder,
-    Ttl,
-};
+use client::{Client, SessionId};
 use protocol::Index;
+use protocol::command::Operation;
+use protocol::transaction::{Action, CompareTarget, Comparison, Condition, RangeRead, Step, TransactionBuilder, Ttl};
 use serde_json::{Map, Value};
 
 use crate::coordination::lease;

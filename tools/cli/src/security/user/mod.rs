@@ -7,9 +7,9 @@ use std::process::ExitCode;
 
 use base::exit_code;
 use clap::{Args, Subcommand};
-use client::{Client, Error, Reason, Rights, Status};
+use client::{Client, Error, Reason, Status};
 use notation::items;
-use protocol::users::{NAME_BYTES_MAX, is_name};
+use protocol::users::{NAME_BYTES_MAX, Rights, is_name};
 use serde_json::json;
 
 use crate::args::{Globals, examples};
@@ -103,22 +103,30 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, verb: &UserVerb) -> Re
             let show = if matches!(verb, UserVerb::List) { view::list } else { view::caller };
             return output::line(&show(&list, globals.output)).map(|()| ExitCode::from(exit_code::DONE));
         }
-        UserVerb::Add(new) => {
-            (&new.name, "added", "the user".to_owned(), client.add_user(&new.name, new.password(globals)?.as_deref()))
-        }
-        UserVerb::Remove { name } => (name, "removed", "the user".to_owned(), client.remove_user(name)),
+        UserVerb::Add(new) => (
+            &new.name,
+            "added",
+            "the user".to_owned(),
+            client.admin().add_user(&new.name, new.password(globals)?.as_deref()),
+        ),
+        UserVerb::Remove { name } => (name, "removed", "the user".to_owned(), client.admin().remove_user(name)),
         UserVerb::Password(new) => {
             let did = if new.no_password { "cleared" } else { "set" };
             (
                 &new.name,
                 did,
                 "the password of".to_owned(),
-                client.set_password(&new.name, new.password(globals)?.as_deref()),
+                client.admin().set_password(&new.name, new.password(globals)?.as_deref()),
             )
         }
         UserVerb::Grant(Permission { name, rights, prefix }) => {
             let prefix = parse_prefix(prefix)?;
-            (name, "granted", format!("{rights} on {} to", view::keys(&prefix)), client.grant(name, *rights, &prefix))
+            (
+                name,
+                "granted",
+                format!("{rights} on {} to", view::keys(&prefix)),
+                client.admin().grant(name, *rights, &prefix),
+            )
         }
         UserVerb::Revoke(Permission { name, rights, prefix }) => {
             let prefix = parse_prefix(prefix)?;
@@ -126,14 +134,14 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, verb: &UserVerb) -> Re
                 name,
                 "revoked",
                 format!("{rights} on {} from", view::keys(&prefix)),
-                client.revoke(name, *rights, &prefix),
+                client.admin().revoke(name, *rights, &prefix),
             )
         }
         UserVerb::GrantRole(Assignment { name, role }) => {
-            (name, "granted", format!("the role {role} to"), client.grant_role(name, role))
+            (name, "granted", format!("the role {role} to"), client.admin().grant_role(name, role))
         }
         UserVerb::RevokeRole(Assignment { name, role }) => {
-            (name, "revoked", format!("the role {role} from"), client.revoke_role(name, role))
+            (name, "revoked", format!("the role {role} from"), client.admin().revoke_role(name, role))
         }
     };
     let revision = written.map_err(|error| refused(&error, name))?.revision;

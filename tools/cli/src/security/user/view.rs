@@ -1,6 +1,9 @@
 //! Formats users as tables and as JSON.
 
-use client::{Client, Error, Grant, KeyRange, Rights, User, UserId, UserList, UserRole};
+use client::{Client, Error};
+use protocol::UserId;
+use protocol::roles::{KeyRange, Role as UserRole};
+use protocol::users::{Grant, Rights, User, UserList};
 use serde_json::{Value, json};
 use terminal::table;
 
@@ -114,8 +117,8 @@ pub(crate) fn rights_as_json(rights: Rights) -> Value {
 
 impl Listing {
     pub(crate) fn fetch(client: &mut Client) -> Result<Listing, Error> {
-        let UserList { caller, users } = client.users()?;
-        Ok(Listing { caller, users, roles: client.roles()? })
+        let UserList { caller, users } = client.admin().users()?;
+        Ok(Listing { caller, users, roles: client.admin().roles()? })
     }
 
     pub(crate) fn is_administrator(&self) -> bool {

@@ -13,10 +13,10 @@ use std::path::{Path, PathBuf};
 
 use backup_reader::BackupError;
 use clap::Parser;
-use client::{ClusterId, Expiry, Index, SessionId};
+use client::{Expiry, Index, SessionId};
 use notation::Point;
-use protocol::LogTime;
 use protocol::reply::{Item, Versioned};
+use protocol::{ClusterId, LogTime};
 
 use super::cluster::Cluster as _;
 use super::console::Console;

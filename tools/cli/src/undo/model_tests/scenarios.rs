@@ -1,7 +1,7 @@
 //! Undos in chosen histories of the model's world, which random histories reach rarely or never.
 
 use base::exit_code;
-use client::RevisionAt;
+use protocol::timeline::RevisionAt;
 use protocol::transaction::Ttl;
 
 use super::*;

@@ -4,19 +4,21 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use base::random::SplitMix64;
-use client::{
-    Action, ClusterId, Command, Effect, Entry, Error, Expiry, HistoryAction, HistoryStatus, Index, Operation, Reason,
-    RevisionAt, RevisionSummary, Rights, Sequence, SessionId, Span, Status, Step, TransactionBuilder, Ttl, UserId,
-};
+use client::internal::owned;
+use client::{Effect, Entry, Error, Expiry, Index, Reason, SessionId, Status};
 use kv::sessions::Origin;
 use kv::{Outcome, Refusal, Reply, Store, Timeline, expiry_at, upper_bound};
-use protocol::LogTime;
+use protocol::command::{Command, Operation};
+use protocol::history::{HistoryAction, HistoryStatus};
 use protocol::keys::prefix_end;
-use protocol::users::{UserAction, UserChange};
+use protocol::timeline::{RevisionAt, RevisionSummary, Span};
+use protocol::transaction::{Action, Step, TransactionBuilder, Ttl};
+use protocol::users::{Rights, UserAction, UserChange};
+use protocol::{ClusterId, LogTime, Sequence, UserId};
 
 use crate::history::point::Skew;
 use crate::output::report::Report;
-use crate::undo::cluster::{ChangePage, Cluster, Stored, VersionPage, local_error, owned};
+use crate::undo::cluster::{ChangePage, Cluster, Stored, VersionPage, local_error};
 
 pub const ROOT: UserId = UserId(2);
 /// This user may read and write only the keys under `app/`.
@@ -506,7 +508,9 @@ impl Cluster for World {
                 Outcome::TransactionRefused { position, why } => {
                     let (status, reason) = why.status().unwrap_or((Status::ConditionFailed, Reason::RevisionMismatch));
                     let step = client::RefusedOperation { position: position.into(), revision: Index(0) };
-                    Err(Error { more: client::More::Refused(step), ..refused(status, reason) })
+                    let mut error = refused(status, reason);
+                    error.more = client::More::Refused(step);
+                    Err(error)
                 }
                 _ => Err(refused(Status::BadRequest, Reason::Denied)),
             }
@@ -515,7 +519,7 @@ impl Cluster for World {
 }
 
 fn refused(status: Status, reason: Reason) -> Error {
-    Error { status, reason, effect: Effect::None, ..local_error(format!("{reason:?}")) }
+    client::internal::error(status, reason, Effect::None, client::Cause::Answered)
 }
 
 fn object(kind: &str, unique: Index) -> String {

@@ -1,4 +1,4 @@
-//! Downloads a node's snapshot file over a dedicated connection.
+//! Backups: a node takes a snapshot, and the client downloads its file over a dedicated connection.
 
 use std::time::Duration;
 use std::{fmt, io};
@@ -7,13 +7,17 @@ use protocol::format::{Hello, HelloReply, Purpose};
 use protocol::frame::Frame;
 use protocol::kind::Kind;
 use protocol::log_fetch::{LogFetch, LogPage};
-use protocol::reply::{Reply, ReplyBody};
+use protocol::reply::{Reply, ReplyBody, TakenSnapshot};
+use protocol::request::Request;
 use protocol::snapshot::{Fetch, GoneReason, Transfer};
 use protocol::{Chain, EntryId, Index, Term};
 
+use super::Admin;
 use crate::access::Access;
 use crate::blocking::Connection;
+use crate::caller::Call;
 use crate::denial::{Denial, Denied};
+use crate::error::Error;
 
 /// The number of bytes per request, which is the largest chunk that a node sends.
 const CHUNK_BYTES: u32 = 256 * 1024;
@@ -22,6 +26,7 @@ const WINDOW_BYTES: u64 = 4 * CHUNK_BYTES as u64;
 
 /// The metadata of a node's snapshot file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct SnapshotFile {
     /// The last log index that the snapshot covers.
     pub index: Index,
@@ -59,6 +64,19 @@ pub enum FetchError {
     },
     /// The node sent an invalid or unexpected reply.
     Senseless(String),
+}
+
+impl Admin<'_> {
+    /// Makes a node take a snapshot and waits until the snapshot is durable. Without an `address`, the request goes to the node that
+    /// this client believes to be the leader.
+    pub fn take_snapshot(&mut self, address: Option<&str>) -> Result<TakenSnapshot, Error> {
+        let only = address.and_then(|address| self.client.pipeline().endpoint(address));
+        let call = Call { only, repeatable: true, ..Call::default() };
+        self.client.call(Request::TakeSnapshot, call, |reply| match &reply.body {
+            ReplyBody::Snapshot(taken) => *taken,
+            _ => TakenSnapshot::default(),
+        })
+    }
 }
 
 impl SnapshotFetch {
@@ -115,6 +133,7 @@ impl SnapshotFetch {
     }
 
     /// Reads committed log entries. A connection that has asked for any can no longer download a snapshot.
+    #[doc(hidden)]
     pub fn log(&mut self, fetch: &LogFetch<'_>) -> Result<LogPage, FetchError> {
         let mut out = Vec::new();
         fetch.encode(&mut out);

@@ -6,18 +6,19 @@ use protocol::request::Request;
 use protocol::roles::{AuthChange, BOUND_BYTES_MAX, KeyRange, Permission, Role};
 use protocol::users::Rights;
 
+use super::Admin;
+use super::users::{check_name, invalid_change};
 use crate::caller::Call;
-use crate::client::{Client, Written};
+use crate::client::Written;
 use crate::error::Error;
-use crate::users::{check_name, invalid_change};
 
 /// Changing roles requires the admin right on all keys, and feature level 7. Changes are executed only once, like other
 /// writes. They fail with [`Reason::NoRole`](crate::Reason::NoRole) if the role does not exist, and with
 /// [`Status::NotFound`](crate::Status::NotFound) if the user does not.
-impl Client {
+impl Admin<'_> {
     /// Returns the roles that the connection's user is allowed to see, sorted by name.
     pub fn roles(&mut self) -> Result<Vec<Role>, Error> {
-        let roles = self.call(Request::Roles, Call::default(), |reply| match &reply.body {
+        let roles = self.client.call(Request::Roles, Call::default(), |reply| match &reply.body {
             ReplyBody::Roles(roles) => Some(roles.clone()),
             _ => None,
         })?;
@@ -73,7 +74,7 @@ impl Client {
     }
 
     fn change_auth(&mut self, change: AuthChange<'_>) -> Result<Written, Error> {
-        self.write(Command::ChangeAuth(change))
+        self.client.write(Command::ChangeAuth(change))
     }
 }
 
