@@ -27,14 +27,14 @@ def text_of(page: str) -> str:
     return (Path(__file__).parents[2] / "docs/operating" / page).read_text()
 
 
-def commands_of(page: str) -> list[str]:
-    return [textwrap.dedent(block) for block in re.findall(r"```sh\n(.*?) *```", text_of(page), re.DOTALL)]
+def commands_under_kubeadm(page: str) -> list[str]:
+    [section] = re.findall(r"(?s)\n### Under kubeadm\n(.*?)\n##", text_of(page))
+    return [textwrap.dedent(block) for block in re.findall(r"```sh\n(.*?) *```", section, re.DOTALL)]
 
 
-# The blocks before these are for other deployers.
-PREPARE, FREEZE, SWAP, REMOVE_UID = commands_of("move-from-etcd.md")[-4:]
-[MOVE_BACK] = re.findall(r"(?m)^\$ (raftkv move back .*)", text_of("move-from-etcd.md"))
-STOP_API_SERVER, STOP_MEMBER, CHOOSE_RAFTKV, RESTORE = commands_of("in-place-of-etcd.md")
+PREPARE, FREEZE, SWAP, REMOVE_UID = commands_under_kubeadm("move-from-etcd.md")
+[MOVE_BACK] = re.findall(r"(?m)^ *\$ (raftkv move back .*)", text_of("move-from-etcd.md"))
+STOP_API_SERVER, STOP_MEMBER, CHOOSE_RAFTKV, RESTORE = commands_under_kubeadm("recovery.md")
 # The operator's shell keeps the variables of the first step.
 CREDENTIALS = PREPARE.partition("cd ")[0]
 

@@ -18,7 +18,9 @@ SETTINGS = "/etc/raftkv/raftkv.toml"
 DEADLINE = 60
 PASSWORD = "a-long-enough-password"
 # An operator repeats these commands until they show what the page does. All others must work at the first attempt.
-ONLY_LOOKS = re.compile(r"raftkv (--tls-cert \S+ )?(status|get|clients$|\w+ list)|curl |promtool query")
+ONLY_LOOKS = re.compile(
+    r"raftkv (--\S+ \S+ )?((archive )?status|get|clients$|\w+ list)|etcdctl (member list|endpoint)|curl |promtool query"
+)
 # A host's shell keeps its variables from one command to the next. The timeout allows for a busy machine.
 SHELL = """
 export RAFTKV_TIMEOUT=30s
@@ -69,8 +71,8 @@ class Host:
         )
         return done.returncode, done.stdout
 
-    def attempt_with_password(self, line: str) -> tuple[int, str]:
-        """Runs a command on a terminal, and types a password at each prompt."""
+    def attempt_on_terminal(self, line: str) -> tuple[int, str]:
+        """Runs a command on a terminal, types a password at each prompt for one, and agrees to each question."""
         terminal, device = pty.openpty()
         argv = ["timeout", str(DEADLINE), "setsid", "--ctty", "--wait", *self.argv("bash", "-c", SHELL + line)]
         output = b""
@@ -81,6 +83,8 @@ class Host:
                     output += chunk
                     if re.search(rb"password[^\n]*: $", output):
                         os.write(terminal, f"{PASSWORD}\n".encode())
+                    elif output.endswith(b"[y/N] "):
+                        os.write(terminal, b"y\n")
             except OSError:
                 pass  # Reading fails once the command has closed its terminal.
         os.close(terminal)
@@ -114,9 +118,10 @@ class Host:
             line = line.replace(example, actual)
         shows_error = any(shown.startswith("error[") for shown in command.output)
         asks_password = re.search(r"user (add|password) \S+$", line)
+        needs_terminal = asks_password or any("[y/N]" in shown for shown in command.output)
 
         def attempt() -> str:
-            code, output = self.attempt_with_password(line) if asks_password else self.attempt(line)
+            code, output = self.attempt_on_terminal(line) if needs_terminal else self.attempt(line)
             context = f"{command.place}: on {self.name}, `{line}` exits with {code}"
             assert code in exits if exits else bool(code) == shows_error, f"{context}:\n{output}"
             missing = command.line_missing_from(output) if compare else None

@@ -28,7 +28,7 @@ def start_prometheus(laptop: Host, nodes: list[Host]) -> None:
 
 
 def open_dashboard(laptop: Host) -> None:
-    request = f"curl --fail --silent --cacert pki/ca.crt {PAGE['Open it'].code('https://')}"
+    request = f"curl --fail --silent --cacert pki/ca.crt {PAGE['Dashboard'].code('https://')}"
     assert "<html" in laptop.sh(f"{request} --cert pki/admin.crt --key pki/admin.key")
     assert laptop.attempt(request)[0] != 0
 
@@ -53,5 +53,6 @@ def watch_nodes_fail(cluster: Cluster) -> None:
         laptop.follow(PAGE["Cluster status"], "raftkv status -o json", exits=[9])
         db2.sh("systemctl stop raftkv")
         laptop.follow(PAGE["Probes"])
+        laptop.follow(MANUAL["troubleshooting"]["Troubleshooting"], exits=[9])
         for node in db1, db2:
             node.sh("systemctl start raftkv")

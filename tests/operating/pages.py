@@ -6,8 +6,6 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 FOLDER = Path(__file__).resolve().parents[2] / "docs/operating"
-PAGES = ["install", "cluster", "members", "tls", "users", "backup", "upgrade", "inspection"]
-PAGES += ["production", "monitoring", "sites", "etcd-unit", "pair"]
 
 # The parts of an output that differ between runs: ids and serial numbers, quantities, numbers, and who leads.
 VARYING = [
@@ -29,11 +27,11 @@ class Command:
     output: list[str] = field(default_factory=list)
 
     def line_missing_from(self, output: str) -> str | None:
-        """The lines that the page shows must come in its order. The page may leave out lines."""
+        """The lines that the page shows must come in its order. The page may leave out lines, and their ends."""
         rest = shape(output)
         for line in self.output:
             if line.strip() not in ("", "..."):
-                _, found, rest = rest.partition(shape(line))
+                _, found, rest = rest.partition(shape(line.removesuffix("...")))
                 if not found:
                     return line
         return None
@@ -124,4 +122,4 @@ def read(page: str) -> dict[str, Part]:
     return sections
 
 
-MANUAL = {page: read(page) for page in PAGES}
+MANUAL = {page.stem: read(page.stem) for page in FOLDER.glob("*.md")}

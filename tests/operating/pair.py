@@ -2,12 +2,12 @@
 
 import secrets
 
-import backups
 import monitoring
+import recovery
 from hosts import SETTINGS, Host, eventually, on_each
 from pages import MANUAL
-from procedures import await_healthy, check_states_are_equal, machines, printed
-from production import STEPS, Cluster, install_node
+from procedures import SETUP, await_healthy, check_states_are_equal, machines
+from production import Cluster, install_node, prepare
 
 VARIANT = MANUAL["production"]["With two machines"]
 FAILOVER = MANUAL["pair"]["Try a failover"]
@@ -67,22 +67,21 @@ def set_up(store: Host) -> Cluster:
     nodes = [Host("db0"), Host("db1")]
     on_each(nodes, Host.boot)
     secret = start_store(store, nodes)
-    output = "".join(laptop.run(command) for command in STEPS[1].commands if "db2" not in command.text)
-    cluster = Cluster(laptop, nodes, printed(r"age1\w+", output))
+    cluster = prepare(laptop, nodes)
 
     def start(node: Host) -> None:
         install_node(laptop, node)
         node.write("witness-credentials", VARIANT[1].settings().replace("...", KEY_ID, 1).replace("...", secret))
         node.follow(VARIANT[1])
-        node.write(SETTINGS, STEPS[3].settings())
+        node.write(SETTINGS, SETUP[3].settings())
         node.set(VARIANT[2].settings())
         node.set(ALONE.settings().replace("5m", "10s"))
-        node.follow(STEPS[3], "systemctl enable")
+        node.follow(SETUP[3])
 
     on_each(nodes, start)
-    laptop.follow(STEPS[4], swap={",db2:7400": ""})
+    laptop.follow(SETUP[4], swap={",db2:7400": ""})
     cluster.start_archiver(nodes[0], nodes)
-    laptop.follow(STEPS[6])
+    laptop.follow(SETUP[6])
     monitoring.start_prometheus(laptop, nodes)
     cluster.verify_archive()
     cluster.start_application()
@@ -128,11 +127,11 @@ def restore(cluster: Cluster) -> None:
     """The restored pair has a witness again, and uses it when a machine crashes."""
     laptop, nodes, writer = cluster.laptop, cluster.nodes, cluster.writer
     before_backup = writer.acknowledged[-1]
-    laptop.follow(backups.BACKUP["Back up"], "raftkv snapshot save backup.snap")
+    laptop.follow(recovery.SAVE, "raftkv snapshot save backup.snap")
     with writer.outage():
-        on_each(nodes, lambda node: node.follow(backups.RESTORE[1], "systemctl stop"))
+        on_each(nodes, lambda node: node.follow(recovery.RESTORE[1], "systemctl stop"))
         writer.give_up_after(before_backup)
-        backups.restore(laptop, laptop, nodes, "backup.snap")
+        recovery.restore(laptop, laptop, nodes, "backup.snap")
     laptop.follow(VARIANT[3])
     with writer.outage():
         cut_power(nodes[1:])
@@ -148,7 +147,7 @@ def claim_by_hand(cluster: Cluster) -> None:
         boot(db1)
         eventually(lambda: laptop.sh("(raftkv status || true) | grep 'witness claim'"))
         assert laptop.attempt("raftkv update greeting early --timeout 3s")[0] != 0, "the node has not waited"
-        db1.follow(ALONE)
+        laptop.follow(ALONE)
 
     # The node that lacks the newest writes must not go on alone.
     with cluster.writer.outage():

@@ -7,7 +7,8 @@ from pages import MANUAL
 from writer import Writer
 
 INSTALL = MANUAL["install"]["Debian package"]
-THREE_MACHINES = MANUAL["cluster"]["Three machines"]
+SETUP = MANUAL["production"]["Set it up"]
+WITHOUT_TLS = MANUAL["production"]["Without TLS"]
 ROLLING_RESTART = MANUAL["upgrade"]["Rolling restart"]
 
 
@@ -30,15 +31,24 @@ def machines(*names: str, package: str = "current") -> list[Host]:
     return hosts
 
 
-def configure_and_start(node: Host) -> None:
-    node.write(SETTINGS, THREE_MACHINES[2].settings())
-    node.follow(THREE_MACHINES[3])
-    node.follow(THREE_MACHINES[4], "systemctl enable")
+def settings_without_tls() -> str:
+    """Returns the settings of the setup's variant without TLS, for a cluster that has no archive either."""
+    left_out = (WITHOUT_TLS.code("tls"), SETUP[5].code("archives"))
+    kept = (line for line in SETUP[3].settings().splitlines(keepends=True) if not line.startswith(left_out))
+    return "".join(kept) + WITHOUT_TLS.settings()
+
+
+def start_without_tls(node: Host) -> None:
+    node.write(SETTINGS, settings_without_tls())
+    node.follow(SETUP[3])
 
 
 def try_cluster(laptop: Host) -> Writer:
-    laptop.follow(THREE_MACHINES[5], "export")
-    laptop.follow(THREE_MACHINES[5])
+    """Starts a writer on a new cluster without TLS."""
+    laptop.follow(WITHOUT_TLS, "export")
+    await_healthy(laptop)
+    assert WITHOUT_TLS.code("open") in laptop.follow(WITHOUT_TLS, "raftkv status")
+    laptop.sh("raftkv put hello raftkv")
     return Writer(laptop, RAFTKV_ENDPOINTS=laptop.sh("printenv RAFTKV_ENDPOINTS").strip())
 
 

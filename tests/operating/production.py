@@ -5,14 +5,15 @@ from dataclasses import dataclass, field
 
 from hosts import SETTINGS, Host, eventually, on_each
 from pages import MANUAL
-from procedures import fetch_package, machines, printed
+from procedures import SETUP, fetch_package, machines, printed
 from writer import PREFIX, Writer
 
-STEPS = MANUAL["production"]["Set it up"]
-USERS = MANUAL["users"]["Set up users"]
+CERTIFICATES = MANUAL["tls"]["Create certificates"]
+ADD_APPLICATION = MANUAL["users"]["Add an application"]
 ARCHIVER_SETTINGS = "/etc/default/raftkv-archive"
 # The hosts have no bucket.
 ARCHIVE = "/var/lib/raftkv-archive/main"
+IN_DIRECTORY = {"s3://backups/prod": ARCHIVE}
 # The application has its own copy of its TLS files.
 APPLICATION = "/etc/app1"
 
@@ -30,19 +31,19 @@ class Cluster:
         """`nodes` replaces the endpoints that the page has."""
         self.archiver = host
         self.laptop.copy("pki/archiver.{crt,key}", host)
-        host.follow(STEPS[5])
-        variables = STEPS[5].settings().replace("s3://backups/prod", ARCHIVE).replace("age1...", self.recipient)
+        host.follow(SETUP[5])
+        variables = SETUP[5].settings().replace("s3://backups/prod", ARCHIVE).replace("age1...", self.recipient)
         if nodes:
             variables = variables.replace(printed(r"db0:\S+", variables), endpoints(nodes))
         host.write(ARCHIVER_SETTINGS, variables)
-        host.follow(STEPS[5], "systemctl enable")
+        host.follow(SETUP[5], "systemctl enable")
         # Only this test gives a node the secret key, in order to read the archive there.
         self.laptop.copy("key.txt", host)
 
     def start_application(self) -> None:
-        self.laptop.follow(USERS[2])
-        self.laptop.follow(USERS[3], "raftkv certificate new")
-        self.laptop.follow(USERS[3])
+        self.laptop.follow(ADD_APPLICATION[1])
+        create_client_certificate(self.laptop, "app1")
+        self.laptop.follow(ADD_APPLICATION[3])
         self.laptop.sh(f"mkdir {APPLICATION} && cp pki/ca.crt pki/app1.{{crt,key}} {APPLICATION}")
         self.writer = Writer(
             self.laptop,
@@ -66,7 +67,7 @@ class Cluster:
         eventually(lambda: self.archiver.sh(f"raftkv get {key} --backup {ARCHIVE} {line} --identity key.txt"))
 
     def verify_archive(self) -> None:
-        self.archiver.follow(MANUAL["production"]["Check the backup"], swap={"s3://backups/prod": ARCHIVE})
+        self.archiver.follow(MANUAL["backup"]["Check the archive"], swap=IN_DIRECTORY)
 
     def check_access(self, node: Host) -> None:
         """Checks that the node's native and etcd ports admit the application, and nobody without a user or TLS."""
@@ -91,10 +92,38 @@ def endpoints(nodes: Iterable[Host]) -> str:
     return ",".join(f"{node.name}:7400" for node in nodes)
 
 
+def create_node_certificate(laptop: Host, node: Host) -> None:
+    laptop.follow(CERTIFICATES[2], swap={"db0": node.name})
+
+
+def create_client_certificate(laptop: Host, user: str) -> None:
+    laptop.follow(CERTIFICATES[3], swap={"admin": user}, compare=user == "admin")
+
+
+def create_certificates(laptop: Host, nodes: list[Host]) -> None:
+    laptop.follow(CERTIFICATES[1])
+    for node in nodes:
+        create_node_certificate(laptop, node)
+    for user in "admin", "archiver", "prometheus":
+        create_client_certificate(laptop, CERTIFICATES[3].code(user))
+
+
+def prepare(laptop: Host, nodes: list[Host]) -> Cluster:
+    """Follows the first step of the setup."""
+    create_certificates(laptop, nodes)
+    return Cluster(laptop, nodes, printed(r"age1\w+", laptop.follow(SETUP[1])))
+
+
 def install_node(laptop: Host, node: Host) -> None:
     fetch_package(node, "current")
     laptop.copy(f"pki/ca.crt pki/{node.name}.{{crt,key}}", node)
-    node.follow(STEPS[2], swap={"db0": node.name})
+    node.follow(SETUP[2], swap={"db0": node.name})
+
+
+def start_node(laptop: Host, node: Host) -> None:
+    install_node(laptop, node)
+    node.write(SETTINGS, SETUP[3].settings())
+    node.follow(SETUP[3])
 
 
 def set_up() -> Cluster:
@@ -102,16 +131,10 @@ def set_up() -> Cluster:
     [laptop] = machines("laptop")
     nodes = [Host(f"db{node_id}") for node_id in range(3)]
     on_each(nodes, Host.boot)
-    cluster = Cluster(laptop, nodes, printed(r"age1\w+", laptop.follow(STEPS[1])))
-
-    def start(node: Host) -> None:
-        install_node(laptop, node)
-        node.write(SETTINGS, STEPS[3].settings())
-        node.follow(STEPS[3], "systemctl enable")
-
-    on_each(nodes, start)
-    laptop.follow(STEPS[4])
+    cluster = prepare(laptop, nodes)
+    on_each(nodes, lambda node: start_node(laptop, node))
+    laptop.follow(SETUP[4])
     cluster.start_archiver(nodes[0])
-    laptop.follow(STEPS[6])
+    laptop.follow(SETUP[6])
     cluster.start_application()
     return cluster

@@ -10,10 +10,10 @@ import tempfile
 import time
 from pathlib import Path
 
-import backups
 import etcd_unit
 import membership
 import pair
+import recovery
 import security
 import sequence
 import sites
@@ -26,7 +26,7 @@ SCENARIOS = {
     for scenario in [
         sequence.production,
         membership.one_to_three,
-        membership.three_machines,
+        membership.without_tls,
         membership.members,
         membership.one_file,
         security.tls_and_users,
@@ -34,15 +34,23 @@ SCENARIOS = {
         sites.sites,
         pair.pair,
         etcd_unit.etcd_unit,
-        backups.lost_majority,
-        backups.damaged_file,
+        etcd_unit.other_hosts,
+        recovery.mistakes,
+        recovery.lost_majority,
+        recovery.damaged_file,
         upgrades.upgrade_edited_file,
         upgrades.upgrade_variables,
         upgrades.downgrade_new_node,
     ]
 }
-# These sections are not about the Debian package.
-NOT_FOLLOWED = {"Static binary", "Container", "Compose", "Cargo", "With etcdctl"}
+# These sections need containers or a compiler. `.ci/move`, `.ci/kubeadm` and `.ci/kubernetes` have the containers.
+NOT_FOLLOWED = {
+    "install": {"Static binary", "Container", "Compose", "Cargo"},
+    "kubernetes": set(MANUAL["kubernetes"]),
+    "recovery": {"Under kubeadm", "Under Helm"},
+    "in-place-of-etcd": {"In an image", "In kubeadm's pod"},
+    "move-from-etcd": {"Under Compose", "In a StatefulSet", "Under kubeadm"},
+}
 
 
 def run_in_network(name: str, record: str) -> None:
@@ -71,7 +79,12 @@ def main(names: list[str]) -> None:
         places = set(Path(record.name).read_text().splitlines())
     if failures:
         sys.exit(f"these scenarios have failed: {', '.join(failures)}")
-    sections = [part for page in MANUAL.values() for heading, part in page.items() if heading not in NOT_FOLLOWED]
+    sections = [
+        section
+        for name, page in MANUAL.items()
+        for heading, section in page.items()
+        if heading not in NOT_FOLLOWED.get(name, ())
+    ]
     left_out = sorted(place for section in sections for place in section.places() - places)
     if left_out and not names:
         sys.exit(f"no scenario follows these lines of docs/operating: {', '.join(left_out)}")

@@ -1,21 +1,30 @@
-"""The scenarios for tls.md, users.md and inspection.md."""
+"""The scenarios for tls.md, users.md, inspection.md and sizing.md."""
 
 import re
 import subprocess
 
-from hosts import PASSWORD, Host, eventually, on_each
+from hosts import PASSWORD, SETTINGS, Host, eventually, on_each
 from pages import MANUAL
 from procedures import (
+    SETUP,
     await_healthy,
     await_log,
-    configure_and_start,
     leader_among,
     machines,
     printed,
     rolling_restart,
+    start_without_tls,
     try_cluster,
 )
-from production import APPLICATION, Cluster, set_up
+from production import (
+    ADD_APPLICATION,
+    APPLICATION,
+    Cluster,
+    create_certificates,
+    create_client_certificate,
+    create_node_certificate,
+    set_up,
+)
 from writer import Writer
 
 TLS = MANUAL["tls"]
@@ -28,7 +37,7 @@ INSPECTION = MANUAL["inspection"]
 def tls_and_users() -> None:
     """A running cluster gets TLS and users, and its administrator regains access."""
     laptop, *nodes = machines("laptop", "db0", "db1", "db2")
-    on_each(nodes, configure_and_start)
+    on_each(nodes, start_without_tls)
     writer = try_cluster(laptop)
     for procedure in enable_tls, set_up_users:
         procedure(laptop, nodes, writer)
@@ -38,47 +47,37 @@ def tls_and_users() -> None:
     writer.stop()
 
 
-def create_certificates(laptop: Host, nodes: list[Host]) -> None:
-    laptop.follow(ENABLE[1])
-    for node in nodes[1:]:
-        laptop.follow(ENABLE[1], "raftkv certificate new db0", swap={"db0": node.name})
-
-
-def install_certificate(laptop: Host, node: Host) -> None:
-    laptop.copy(f"pki/ca.crt pki/{node.name}.{{crt,key}}", node)
-    node.follow(ENABLE[2], swap={"db0": node.name})
-
-
 def enable_tls(laptop: Host, nodes: list[Host], writer: Writer) -> None:
     create_certificates(laptop, nodes)
+    files = [line for line in SETUP[3].settings().splitlines() if line.startswith(ENABLE[2].code("tls-"))]
     for node in nodes:
-        install_certificate(laptop, node)
-        node.set(ENABLE[3].settings())
+        laptop.copy(f"pki/ca.crt pki/{node.name}.{{crt,key}}", node)
+        node.follow(SETUP[2], "install", swap={"db0": node.name})
+        node.set("\n".join([*files, ENABLE[2].code("tls = ")]))
     rolling_restart(laptop, nodes)
-    on_each(nodes, lambda node: node.set(ENABLE[4].code("tls = ")))
+    on_each(nodes, lambda node: node.set(ENABLE[3].code("tls = ")))
     rolling_restart(laptop, nodes)
 
-    laptop.follow(ENABLE[5])
+    laptop.follow(ENABLE[4])
     writer.use(RAFTKV_TLS_CA="pki/ca.crt", RAFTKV_TLS_CERT="pki/admin.crt")
-    laptop.follow(ENABLE[5], "raftkv clients")
+    laptop.follow(ENABLE[4], "raftkv clients")
     for node in nodes:
-        node.set(ENABLE[6].code("tls = "))
-        node.unset(ENABLE[6].code("insecure"))
+        node.set(ENABLE[5].code("tls = "))
+        node.unset(ENABLE[5].code("insecure"))
     rolling_restart(laptop, nodes)
-    laptop.follow(ENABLE)
+    assert "all is well" in laptop.sh("raftkv status")
     assert ENABLE.code("TLS_") in laptop.attempt("env -u RAFTKV_TLS_CA -u RAFTKV_TLS_CERT raftkv get hello")[1]
 
 
 def set_up_users(laptop: Host, _nodes: list[Host], writer: Writer) -> None:
-    steps = USERS["Set up users"]
+    steps = USERS["Restrict an open cluster"]
     # The certificate `admin` stands for `default` until its user exists, so the writer can go on using it.
     laptop.follow(steps[1])
-    laptop.follow(steps[2])
-    laptop.follow(steps[3], "raftkv certificate new")
-    laptop.follow(steps[3])
+    laptop.follow(ADD_APPLICATION[1])
+    create_client_certificate(laptop, "app1")
     writer.use(RAFTKV_TLS_CERT="pki/app1.crt")
-    laptop.follow(steps[4])
-    laptop.follow(steps[5])
+    laptop.follow(steps[3])
+    laptop.follow(ADD_APPLICATION[3])
     laptop.follow(USERS["Roles"])
     laptop.sh("raftkv --tls-cert pki/app1.crt put sessions/1 a")
 
@@ -147,10 +146,10 @@ def replace_ca(cluster: Cluster) -> None:
     laptop.follow(steps[1])
     give_ca(steps[2].code("both"))
     for node in nodes:
-        laptop.follow(ENABLE[1], "raftkv certificate new db0", swap={"db0": node.name}, compare=False)
+        create_node_certificate(laptop, node)
         install_and_await_reload(node, lambda node: install_renewed(laptop, node))
     for user in "admin", "app1", "archiver", "prometheus":
-        laptop.follow(ENABLE[1], "raftkv certificate new admin", swap={"admin": user}, compare=False)
+        create_client_certificate(laptop, user)
     install_for_application(cluster, f"cp pki/app1.{{crt,key}} {APPLICATION}")
     install_renewed(laptop, cluster.archiver, "archiver")
     laptop.sh(f"{for_prometheus} pki/prometheus.{{crt,key}} /etc/prometheus")
@@ -163,7 +162,7 @@ def replace_ca(cluster: Cluster) -> None:
     eventually(lambda: laptop.sh("raftkv status | grep -F 'nodes 0, 1, 2: the new revocation lists lack 2'"))
     for node in nodes:
         node.follow(steps[6], "systemctl reload")
-    laptop.follow(ENABLE)
+    laptop.follow(SETUP[6])
     assert "error[CLIENT_CERTIFICATE]" in laptop.attempt("raftkv --tls-cert pki-old/admin.crt get hello")[1]
 
 
@@ -185,10 +184,9 @@ def regain_access(laptop: Host, nodes: list[Host]) -> None:
 
 
 def inspection() -> None:
-    """An administrator looks at the cluster of production.md, and limits an application."""
+    """An administrator looks at the cluster of production.md, limits an application, and meets a full store."""
     cluster = set_up()
     laptop, nodes, writer = cluster.laptop, cluster.nodes, cluster.writer
-    laptop.sh("raftkv put app1/port 80")
 
     def shows(heading: str, *texts: str, exits=()) -> None:
         """These outputs depend on the machine and the load, so only some of their words are compared."""
@@ -219,3 +217,26 @@ def inspection() -> None:
     writer.stop()
     shows("Closing connections", "closed ")
     await_healthy(laptop)
+    fill_store(laptop, nodes)
+    misspell_setting(nodes[0])
+
+
+def fill_store(laptop: Host, nodes: list[Host]) -> None:
+    section = MANUAL["sizing"]["When the store is full"]
+    nodes[0].follow(MANUAL["sizing"]["Memory"], swap={"raftkv config": "prlimit --data=$((1 << 30)) raftkv config"})
+
+    def set_limit(size: str) -> None:
+        on_each(nodes, lambda node: node.set(f'{section.code("state-bytes-max")} = "{size}"'))
+        on_each(nodes, lambda node: node.follow(section, "systemctl reload"))
+
+    laptop.sh("head --bytes 900000 /dev/urandom >photo.jpg && for n in 1 2 3; do raftkv put $n @photo.jpg; done")
+    set_limit("2MiB")
+    eventually(lambda: laptop.sh("(raftkv status || true) | grep state-bytes-max"))
+    laptop.follow(section)
+    set_limit("100MiB")
+    eventually(lambda: laptop.sh("raftkv put photo @photo.jpg"))
+
+
+def misspell_setting(node: Host) -> None:
+    node.sh(f"echo 'election-timout = \"2s\"' >>{SETTINGS}")
+    node.follow(MANUAL["troubleshooting"]["A node does not start, or exits"], exits=[78])

@@ -1,8 +1,8 @@
 """The scenario that follows the operator's pages one after the other, on the cluster of production.md."""
 
-import backups
 import membership
 import monitoring
+import recovery
 import security
 import sites
 from procedures import await_healthy
@@ -43,9 +43,9 @@ def production() -> None:
     standby = sites.add_standby(cluster)
     check("a standby")
 
-    backups.back_up_and_restore(cluster, standby)
+    recovery.back_up_and_restore(cluster, standby)
     check("a restore")
-    standby.follow(backups.RESTORE[3], swap={"node-0": "node-4"})
+    standby.follow(recovery.RESTORE[3], swap={"node-0": "node-4"})
     standby.sh("systemctl start raftkv")
     sites.admit_standby(cluster, standby)
 

@@ -1,14 +1,14 @@
-"""The scenario and the procedures for sites.md."""
+"""The scenario and the procedures for a cluster at several sites: a preferred leader, and a standby."""
 
 from delays import delay
 from hosts import Host, eventually, on_each
 from membership import start_joining
 from pages import MANUAL
 from production import Cluster, set_up
+from recovery import RESTORE
 
-SITES = MANUAL["sites"]
-PREFER = SITES["Prefer a site"]
-TAKE_OVER = SITES["Take over with the standby"]
+PREFER = MANUAL["members"]["Prefer a site"]
+TAKE_OVER = MANUAL["recovery"]["Take over with the standby"]
 # The time from each site to the preferred one, where the application runs.
 SECONDS = {"db1": 0.002, "db2": 0.01, "db4": 0.04}
 
@@ -39,7 +39,7 @@ def add_standby(cluster: Cluster) -> Host:
 def admit_standby(cluster: Cluster, standby: Host) -> None:
     laptop = cluster.laptop
     eventually(lambda: laptop.sh("raftkv member list | grep 'node 4 waits'"))
-    laptop.follow(SITES["Add a standby"][2])
+    laptop.follow(MANUAL["members"]["Add a standby"])
     laptop.sh("raftkv update hello standby")
     assert laptop.sh("raftkv --endpoints db4:7400 --no-redirect get hello").startswith("standby")
     cluster.check_access(standby)
@@ -56,7 +56,9 @@ def take_over(cluster: Cluster, standby: Host) -> None:
         standby.follow(TAKE_OVER[1])
         standby.unset(TAKE_OVER[2].code("join"))
         standby.set(TAKE_OVER[2].settings())
-        standby.follow(TAKE_OVER[3])
+        standby.follow(RESTORE[3], swap={"node-0": "node-4"})
+        standby.follow(RESTORE[4], swap={"backup.snap": "recovered.snap"}, compare=False)
+        standby.follow(RESTORE[5], "systemctl enable")
         writer.give_up_after(read)
         cluster.move_to([standby])
     cluster.start_archiver(standby, [standby])

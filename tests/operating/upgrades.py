@@ -8,13 +8,13 @@ from pages import MANUAL
 from procedures import (
     INSTALL,
     ROLLING_RESTART,
-    THREE_MACHINES,
+    SETUP,
     await_healthy,
-    configure_and_start,
     fetch_package,
     machines,
     restart,
     rolling_restart,
+    start_without_tls,
     try_cluster,
 )
 from writer import Writer
@@ -25,7 +25,7 @@ DOWNGRADE = MANUAL["upgrade"]["Downgrade"]
 
 def upgrade_edited_file() -> None:
     """A cluster of the former release, with edited settings files, is upgraded and downgraded."""
-    upgrade_and_downgrade(configure_and_start)
+    upgrade_and_downgrade(start_without_tls)
 
 
 def upgrade_variables() -> None:
@@ -34,7 +34,7 @@ def upgrade_variables() -> None:
     def configure(node: Host) -> None:
         peers = "0=db0:7400/db0:7401,1=db1:7400/db1:7401,2=db2:7400/db2:7401"
         node.write("/etc/default/raftkv", f"RAFTKV_PEERS={peers}\nRAFTKV_INSECURE=true\n")
-        node.follow(THREE_MACHINES[4], "systemctl enable")
+        node.follow(SETUP[3], "systemctl enable")
 
     upgrade_and_downgrade(configure)
 
@@ -44,7 +44,7 @@ def upgrade_and_downgrade(configure) -> None:
     on_each(nodes, configure)
     writer = try_cluster(laptop)
 
-    laptop.follow(MANUAL["backup"]["Back up"], "raftkv snapshot save backup.snap")
+    laptop.follow(MANUAL["backup"]["Save a file"], "raftkv snapshot save backup.snap")
     upgrade(laptop)
     on_each(nodes, upgrade)
     rolling_restart(laptop, nodes)

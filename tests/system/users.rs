@@ -144,7 +144,7 @@ fn a_backup_ends_with_its_permission_c59() {
     assert!(fetch.read(&file, 0).is_err());
 }
 
-/// The first row of the table in `users.md`.
+/// The first row of the table in `authentication.md`.
 #[test]
 fn watches_renewals_and_backups_outlast_a_new_password_but_not_their_permission_or_login_c62() {
     type Change = fn(&mut Client, &str) -> Result<client::Written, client::Error>;

@@ -79,7 +79,7 @@ fn a_token_is_valid_at_every_node_until_the_password_changes_c92() {
     assert_eq!(etcd.try_call("kv/range", put("app/k")), refused("invalid auth token"));
 }
 
-/// The row of Snapshot in the table of `users.md`.
+/// The row of Snapshot in the table of `authentication.md`.
 #[test]
 fn a_snapshot_stream_outlasts_a_new_password_but_not_its_permission_or_user_c92() {
     let cluster = start("etcd-users-snapshot", 1, Setup::with_flags(&["--bcrypt-cost=4"]));

@@ -7,7 +7,7 @@ use kv::{MOVE_RESERVE_BYTES, Store, StoreMemory, UNCOUNTED_BYTES};
 use protocol::command::{Command, Operation};
 use protocol::transaction::{Step, TransactionBuilder, Ttl};
 
-const MANUAL: &str = include_str!("../../../../docs/operating/memory.md");
+const MANUAL: &str = include_str!("../../../../docs/operating/sizing.md");
 const KEY_BYTES: usize = 24;
 const MIB: u64 = 1 << 20;
 const SHAPE: Shape = Shape { io_threads: 1, client_bytes: None };

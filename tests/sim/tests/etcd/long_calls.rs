@@ -1,4 +1,4 @@
-//! The fate of streams and waiting calls when their login changes, as the table in `users.md` gives it.
+//! The fate of streams and waiting calls when their login changes, as `authentication.md` gives it.
 
 use protocol::command::Command;
 use protocol::users::{Rights, UserAction};
@@ -112,7 +112,7 @@ fn range_stream(client: &mut Client, change: Change) -> bool {
 
 #[test]
 fn each_long_call_outlasts_the_changes_that_the_manual_says_c62_c92() {
-    let page = include_str!("../../../../docs/operating/users.md");
+    let page = include_str!("../../../../docs/reference/authentication.md");
     let mut wrong = Vec::new();
     for (call, probe) in PROBES {
         let cells = CHANGES.map(|change| if probe(&mut logged_in(IDLE), change) { "goes on" } else { "ends" });

@@ -1,4 +1,18 @@
-//! Judges the facts about machines and nodes. `docs/operating/inspection.md` lists the limits.
+//! Judges the facts about machines and nodes.
+//!
+//! | check | warning | problem |
+//! |---|---|---|
+//! | sync latency | The p99 exceeds 10 ms. | It exceeds a quarter of the election timeout. |
+//! | file system | It is overlayfs, FUSE or CephFS. | It is tmpfs, ramfs, NFS, CIFS or 9p. |
+//! | open files | The limit is below 4,096, or over 80 % are used. | The limit is below 1,024. |
+//! | memory | The keys have over 80 % of their limit. | It is too small for `state-bytes-max`, or for a node. |
+//! | round trips | One exceeds 5 % of the election timeout. | One exceeds 10 % of it. |
+//! | clocks | Two nodes differ by over a second. | They differ by over a minute. |
+//! | certificates | One expires within 30 days. | It expires within 14 days, or a quarter of a shorter validity. |
+//! | Redis calls | A node has refused a command or a script within the last hour. | |
+//! | versions, settings | The nodes differ in their builds, timeouts or `state-bytes-max`. | |
+//! | redundancy | The cluster has fewer than three voters, and is no pair that fails over. | |
+//! | health | `status` has a warning. | `status` finds a problem. |
 
 use std::collections::BTreeMap;
 
