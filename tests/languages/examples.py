@@ -298,7 +298,7 @@ def main(program: str, language: str, directory: str) -> None:
     for name in [name for name in os.environ if name.startswith("RAFTKV_")]:
         del os.environ[name]
     os.environ["PATH"] = f"{os.path.abspath('bin')}:{os.environ['PATH']}"
-    os.environ.update(RAFTKV_PROFILE="none", RAFTKV_TIMEOUT="60s", no_proxy="127.0.0.1")
+    os.environ.update(RAFTKV_PROFILE="none", RAFTKV_TIMEOUT="60s", no_proxy="127.0.0.1,localhost")
     checks = [
         no_name_is_lost_or_doubled_when_the_leader_dies,
         a_watch_outlasts_its_node_and_a_compaction,
