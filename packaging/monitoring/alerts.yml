@@ -54,7 +54,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} cannot use the witness of {{ $labels.job }}, so it could not take over."
-          description: "`raftkv status` gives the store's answer. Repair the node's key or the store, or run `raftkv witness set` for another."
+          description: "`raftkv status` gives the store's answer. Repair the node's key or the store, or move the pair to another bucket."
       - alert: RaftkvNoWitness
         # The delay lets a cluster pass through two voters on its way to three.
         expr: count by (job) (raftkv_voters == 2 and raftkv_is_leader == 1 and raftkv_is_pair_member == 0)

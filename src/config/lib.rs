@@ -34,6 +34,7 @@ use std::time::{Duration, Instant};
 use base::exit;
 use base::limits::memory::Budgets;
 use base::time::Span;
+use datadir::data_directory::has_log_or_snapshot;
 use engine::audit::LogKeys;
 pub use notation::{Millis, Peers, Size};
 use notation::{conflict, unquoted};
@@ -168,6 +169,7 @@ fn check(typed: &MergedSettings) -> Result<Config, ConfigError> {
     let settings = &typed.settings;
     let mut warnings = typed.warnings.clone();
     let Identity { id, data, node_dir, members } = Identity::of(*id, typed, &mut warnings)?;
+    warnings.extend(even_founders(typed, members.len(), &node_dir));
     let mut ports = listen::Ports::new(typed, id, &members, &node_dir);
     let listen::ListenAddresses { client, peer, admin, probes } = ports.listen_addresses(&members, &mut warnings)?;
     let (election_timeout_min, heartbeat) = timeouts(typed, &mut warnings)?;
@@ -374,19 +376,24 @@ fn members(id: NodeId, typed: &MergedSettings, warnings: &mut Vec<String>) -> Re
         // systemd's `Environment=` truncates an unquoted value at its first space.
         warnings.push(format!("{} lists only this node: it forms a single-node cluster", typed.name("peers")));
     }
-    // A deployer of etcd lists the members of the day on which it added this one.
-    let is_pair = members.len() == 2 && settings.witness.is_some();
-    if members.len() % 2 == 0 && typed.etcd.is_none() && !is_pair {
-        warnings.push(match members.len() {
-            // A command may have given the cluster a witness.
-            2 => "2 members tolerate a failure only with a witness (the setting `witness`); 3 are safer".to_owned(),
-            even => format!("{even} members tolerate no more failures than {}; use an odd number", even - 1),
-        });
-    }
     let own = members.iter().find(|member| member.id == id).expect("check_members found it");
     check_advertised(typed, "advertise-client", settings.advertise_client.as_ref(), &own.client_address)?;
     check_advertised(typed, "advertise-peer", settings.advertise_peer.as_ref(), &own.peer_address)?;
     Ok(members)
+}
+
+/// Warns of an even number of founders. Once the node has data, its cluster may have other members, or a witness that a
+/// command has set, and `status` judges those.
+fn even_founders(typed: &MergedSettings, founders: usize, node_dir: &Path) -> Option<String> {
+    // A deployer of etcd lists the members of the day on which it added this one.
+    if founders % 2 == 1 || typed.etcd.is_some() || has_log_or_snapshot(node_dir) {
+        return None;
+    }
+    match founders {
+        2 if typed.settings.witness.is_some() => None,
+        2 => Some("2 members tolerate a failure only with a witness (the setting `witness`); 3 are safer".to_owned()),
+        even => Some(format!("{even} members tolerate no more failures than {}; use an odd number", even - 1)),
+    }
 }
 
 fn check_members(id: NodeId, typed: &MergedSettings, members: &[Member]) -> Result<(), ConfigError> {

@@ -256,6 +256,8 @@ fn an_even_number_of_members_is_warned_about() {
     let two = "0=127.0.0.1:1/127.0.0.1:2,1=127.0.0.1:3/127.0.0.1:4";
     let config = typed(&["--id", "0", "--data", "d", "--peers", two]).expect("allowed");
     assert_eq!(config.warnings.len(), 1);
+    let with_witness = typed(&["--id", "0", "--data", "d", "--peers", two, "--witness", "s3://example/pair"]);
+    assert_eq!(with_witness.expect("allowed").warnings, [""; 0]);
 }
 
 #[test]

@@ -124,7 +124,7 @@ pub fn judge(nodes: &[Node]) -> Vec<Finding> {
     }
     findings.extend(pair::unconfirmed(nodes, &findings));
     findings.extend(pair::missing_witness(nodes, &findings));
-    findings.extend(settings(&statuses).into_iter().chain(flagged(&statuses)));
+    findings.extend(crate::settings::findings(&statuses).into_iter().chain(flagged(&statuses)));
     findings.extend(crate::revocations::differences(&statuses));
     findings.extend(stale_archives(nodes, &statuses));
     findings.sort_by_key(|finding| finding.kind);
@@ -166,7 +166,7 @@ fn stale_archives(nodes: &[Node], statuses: &[&NodeStatus]) -> Vec<Finding> {
 pub fn stale_archive(name: &str, lag: u64) -> Option<Finding> {
     let problem = match lag < u64::from(LogFetch::NOT_RESTORABLE) {
         true => format!("is {} min behind", lag / 60),
-        false => "lacks a base, the times of its newest writes or an archiver, or its upkeep is overdue".to_owned(),
+        false => "has no full backup yet, or its archiver does not run or has fallen behind".to_owned(),
     };
     (lag > ARCHIVE_LAG_MS_MAX / 1_000)
         .then(|| Finding::new(Kind::ArchiveStale, format!("the archive {name} {problem}")))
@@ -239,34 +239,6 @@ fn stopped_writes(statuses: &[&NodeStatus]) -> Option<Finding> {
         remedy: Some("writes go on by themselves once the disks respond and have space"),
         ..finding
     })
-}
-
-/// Finds settings that differ between nodes or require a restart.
-fn settings(statuses: &[&NodeStatus]) -> Vec<Finding> {
-    let mut settings: BTreeMap<String, BTreeMap<u64, Vec<u32>>> = BTreeMap::new();
-    let mut restarts: BTreeMap<String, Vec<u32>> = BTreeMap::new();
-    for status in statuses {
-        for (name, value) in &status.counters {
-            let key = |prefix| Some(name.strip_prefix::<&str>(prefix)?.replace('_', "-"));
-            if let Some(key) = key("setting_") {
-                settings.entry(key).or_default().entry(*value).or_default().push(status.id.0);
-            } else if let Some(key) = key("restart_for_") {
-                restarts.entry(key).or_default().push(status.id.0);
-            }
-        }
-    }
-    let differences = settings.iter().filter(|(_, values)| values.len() > 1).map(|(key, values)| {
-        let groups: Vec<String> = values.values().map(|nodes| named(nodes)).collect();
-        Finding::new(
-            Kind::SettingDiffers,
-            format!("`{key}` differs: {}; give all nodes the same value", groups.join(" versus ")),
-        )
-    });
-    let restart = |(key, nodes)| Finding {
-        nodes,
-        ..Finding::new(Kind::RestartNeeded, format!("a restart is needed for `{key}`"))
-    };
-    differences.chain(restarts.into_iter().map(restart)).collect()
 }
 
 /// Finds the warnings that nodes report by a counter.

@@ -195,9 +195,12 @@ impl Kind {
             Kind::Frozen => "finish `raftkv move back`, or end the freeze with `raftkv move cancel`",
             Kind::Alone => "it gets its vote back once it runs and has stayed in sync",
             Kind::WitnessUnusable => {
-                "repair the key or the store, as its server log says, or choose another with `raftkv witness set`"
+                "repair the key or the store, as its server log says. To use another bucket, change the setting \
+                 `witness` if the nodes have it, and run `raftkv witness set`"
             }
-            Kind::NoFailover => "that passes by itself while both nodes work; if it lasts, repeat `raftkv witness set`",
+            Kind::NoFailover => {
+                "that passes by itself while both nodes work; if it lasts, run `raftkv witness set` with the same bucket"
+            }
             Kind::NoWitness => "add a third voter, or name a bucket in the setting `witness`",
             Kind::Down => "start each node, or check its server log",
             Kind::Stalled => "check its disk and its free space, and stop no other node meanwhile",
@@ -370,6 +373,7 @@ impl Finding {
         counter.starts_with(COUNTER_PREFIX)
             || crate::Revoked::is_carrier(counter)
             || crate::Side::is_carrier(counter)
+            || crate::settings::is_carrier(counter)
             || counter.starts_with(crate::voters::LEARNER_PREFIX)
     }
 }

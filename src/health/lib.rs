@@ -11,6 +11,7 @@ mod probe;
 mod revocations;
 #[cfg(test)]
 mod rewording_tests;
+mod settings;
 mod summary;
 mod voters;
 mod waiting_log;
@@ -26,6 +27,7 @@ pub use pair::{PairStatus, Side};
 pub use peers::{Peer, peer, peers_difference, unheeded_settings};
 pub use probe::{CANNOT_COMMIT, HEALTHY, NO_LEADER, NO_SPACE, Probe, Question, Vitals};
 pub use revocations::Revoked;
-pub use summary::summarise;
+pub use settings::text_setting_counter;
+pub use summary::{Topic, summarise, topics};
 pub use voters::{Voters, impaired_counter, learner_counter};
 pub use waiting_log::{LOG_WRITTEN_COUNTER, WaitingLog};

@@ -22,8 +22,31 @@ enum Item<'a> {
     Similar(Vec<&'a Finding>),
 }
 
-/// Returns a paragraph for each problem, and then for each warning. `findings` is the result of [`crate::judge`].
+/// One problem or warning, however many nodes have reported it.
+#[derive(Debug)]
+pub struct Topic {
+    pub kind: Kind,
+    pub text: String,
+    pub remedy: Option<&'static str>,
+    /// Further paragraphs about the same subject.
+    pub details: Vec<String>,
+}
+
+/// Returns the paragraphs of all [`topics`].
 pub fn summarise(findings: &[Finding]) -> Vec<String> {
+    let mut paragraphs = Vec::new();
+    for Topic { text, remedy, details, .. } in topics(findings) {
+        paragraphs.push(match remedy {
+            Some(remedy) => format!("{text}; {remedy}"),
+            None => text,
+        });
+        paragraphs.extend(details);
+    }
+    paragraphs
+}
+
+/// Returns the problems, and then the warnings. `findings` is the result of [`crate::judge`].
+pub fn topics(findings: &[Finding]) -> Vec<Topic> {
     let mut refusals = Vec::from_iter(findings.iter().filter_map(Refusal::of));
     let (mut causes, effects): (Vec<_>, Vec<_>) = findings.iter().partition(|finding| !is_effect(finding));
     let unexplained = Vec::from_iter(effects.into_iter().filter(|finding| !follows_from(finding, &refusals)));
@@ -48,7 +71,18 @@ pub fn summarise(findings: &[Finding]) -> Vec<String> {
             None => items.push(Item::Refusal(refusal)),
         }
     }
-    items.iter().flat_map(Item::paragraphs).collect()
+    let mut topics: Vec<Topic> = Vec::new();
+    for topic in items.iter().map(Item::topic) {
+        match topics.last_mut() {
+            // A new data directory is refused until it replaces the former one, so both findings have one cause.
+            Some(refusal) if refusal.kind == Kind::Refused && topic.kind == Kind::Replacement => {
+                refusal.details.push(topic.text);
+                refusal.details.extend(topic.details);
+            }
+            _ => topics.push(topic),
+        }
+    }
+    topics
 }
 
 /// Whether a finding usually follows from another one, and names no way out by itself.
@@ -107,19 +141,25 @@ impl<'a> Item<'a> {
         (are_of_nodes && is_alike && shared_sentences(&[first, other]) > 0).then_some(known)
     }
 
-    fn paragraphs(&self) -> Vec<String> {
+    fn topic(&self) -> Topic {
+        let of = |finding: &Finding, details| Topic {
+            kind: finding.kind,
+            text: finding.to_string(),
+            remedy: finding.remedy,
+            details,
+        };
         match self {
             Item::Refusal(Refusal { by, refused, span, why }) => {
-                vec![format!("{}: refused {}{span}: {why}", named(by), named(refused))]
+                let text = format!("{}: refused {}{span}: {why}", named(by), named(refused));
+                Topic { kind: Kind::Refused, text, remedy: None, details: Vec::new() }
             }
-            Item::Similar(findings) if findings.len() == 1 => vec![findings[0].with_remedy()],
+            Item::Similar(findings) if findings.len() == 1 => of(findings[0], Vec::new()),
             Item::Similar(findings) => {
                 let bytes = shared_sentences(findings);
                 let nodes = findings.iter().flat_map(|finding| finding.nodes.clone()).collect();
                 let text = findings[0].text[..bytes - SENTENCE_END.len()].to_owned();
                 let rest = |finding: &&Finding| format!("{}: {}", named(&finding.nodes), &finding.text[bytes..]);
-                let shared = Finding { nodes, text, ..findings[0].clone() }.with_remedy();
-                [shared].into_iter().chain(findings.iter().map(rest)).collect()
+                of(&Finding { nodes, text, ..findings[0].clone() }, findings.iter().map(rest).collect())
             }
         }
     }

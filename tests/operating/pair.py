@@ -154,7 +154,7 @@ def claim_by_hand(cluster: Cluster) -> None:
         cut_power([db1])
         boot(db0)
         code, output = db0.attempt(ALONE.command("raftkv witness claim").text)
-        assert code != 0 and "ticket" in output, output
+        assert code != 0 and "CLAIM_LOST" in output, output
         boot(db1)
     await_healthy(laptop, 2)
 

@@ -87,7 +87,8 @@ impl StoredPairing {
         }
         let Some((voter, demoted)) = self.alone else { return Ok(()) };
         write!(f, "\nNode {voter} leads once it has reached the witness or node {demoted}. If it can reach")?;
-        write!(f, "\nneither, and its directory is no older copy, run `raftkv witness claim` there.")
+        write!(f, "\nneither, run `raftkv witness claim` there, unless its directory was restored")?;
+        write!(f, "\nfrom an earlier copy.")
     }
 
     /// Precedes the advice to create a new cluster.
@@ -100,8 +101,9 @@ impl StoredPairing {
             writeln!(f, "has.")?;
         }
         let Some(node) = claimant else { return Ok(()) };
-        writeln!(f, "If the directory of node {node} is no older copy, first start that node, and run")?;
-        writeln!(f, "`raftkv witness claim` there. If that succeeds, no write is lost, and you are")?;
-        writeln!(f, "done. If it fails and the other member is gone, stop the node and go on here.")
+        writeln!(f, "Unless the directory of node {node} was restored from an earlier copy, first start")?;
+        writeln!(f, "that node, and run `raftkv witness claim` there. If that succeeds, no write is")?;
+        writeln!(f, "lost, and you are done. If it fails and the other member is gone, stop the node")?;
+        writeln!(f, "and go on here.")
     }
 }

@@ -41,7 +41,7 @@ impl Dev {
             shell.write(name, shell.read(&format!("raftkv-dev/tls/{name}")));
         }
         shell.variables.push(("RAFTKV_TLS_CA", "ca.crt".to_owned()));
-        shell.run("user add app1 --no-password", 0, "app1 has no permissions");
+        assert!(!shell.run("user add app1 --no-password", 0, "added the user app1").contains("note"));
         shell.run("user grant app1 read,write app1/", 0, "`default` is unrestricted");
         shell.run("user revoke default read,write ''", 4, "error[LAST_ADMINISTRATOR]");
         shell.run("user add root --new-password-file secret", 0, "added the user root");

@@ -67,12 +67,13 @@ pub(super) fn lose_power(pair: &mut Pair) {
 #[test]
 fn every_report_counts_the_witness_of_a_healthy_pair_c175() {
     let pair = Pair::without_witness("pair-well", 2, &[]);
-    assert!(run(&pair, "doctor").1.contains("give these two a witness with `raftkv witness set`"));
     assert!(pair.json(&["status"]).get("witness").is_none());
     wait_until(LONG, "two voters are warned of", || {
         let (code, said) = run(&pair, "status");
         code == Some(0) && said.starts_with("two voters without a witness tolerate no failure")
     });
+    let checks = run(&pair, "doctor").1;
+    assert_eq!(checks.matches("no failure").count(), 1, "{checks}");
     assert_eq!(metric(&pair, 0, "is_pair_member"), "0");
 
     let pair = pair.with_witness();
@@ -81,6 +82,10 @@ fn every_report_counts_the_witness_of_a_healthy_pair_c175() {
     assert!(succeeded(&pair.cli_at(&format!("unix:{}", pair.data(1).display()), &["status"])).contains(HEALTHY));
     assert!(run(&pair, "status --local").1.ends_with("this node could take over now"));
     assert!(run(&pair, "doctor").1.contains(&format!("ok redundancy {HEALTHY}")));
+    // A command has set this witness, so the settings cannot show it.
+    let (data, peers) = (pair.data(0), "0=127.0.0.1:1/127.0.0.1:2,1=127.0.0.1:3/127.0.0.1:4");
+    let checked = run(&pair, &format!("config check --id 0 --data {} --peers {peers}", data.display())).1;
+    assert!(checked.starts_with("all is well"), "{checked}");
     assert_eq!(pair.json(&["member", "list"])["failures_tolerated"], 1);
     for node in 0..2 {
         for series in ["failures_tolerated", "is_pair_member", "witness_reachable", "can_take_over"] {
@@ -176,7 +181,10 @@ fn a_restarted_member_is_told_to_claim_unless_the_other_has_the_ticket_c383() {
 
     pair.kill(1);
     pair.start_node(0);
-    let said = wait_for_problem(&pair, "no leader: node 1 has the ticket, so node 0 may lack writes. Start node 1");
+    let said = wait_for_problem(
+        &pair,
+        "no leader: the witness has let node 1 take over, so node 0 may lack writes. Start node 1",
+    );
     assert!(!said.contains("witness claim"), "{said}");
     pair.start_node(1);
     wait_until_well(&pair);

@@ -326,11 +326,11 @@ fn a_user_s_removal_prints_the_command_that_keeps_its_certificate_from_a_later_u
         cli(&cluster, &["user", "add", user, "--no-password"]);
         let removal = cli(&cluster, &["user", "remove", user]);
         let warning = format!("any certificate of {user} stays valid, and would admit a later user of that name");
-        assert!(removal.contains(&warning), "{removal}");
+        assert!(removal.replace("\n  ", " ").contains(&warning), "{removal}");
 
         let connect = || greet(secure(&cluster.ports.client(0), &ca, Some(&identity(&cluster, file))));
         connect().expect("it stays valid");
-        let command = printed(&removal, "note: to revoke").split('`').nth(1).expect("a quoted command");
+        let command = removal.split('`').nth(1).expect("a quoted command");
         install_list(&cluster, 0, &run(&cluster.dir.join("pki"), command));
         cli(&cluster, &["user", "add", user, "--no-password"]);
         assert_alert(connect(), "it is revoked");

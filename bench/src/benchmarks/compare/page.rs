@@ -69,6 +69,7 @@ fn words(load: &Load) -> String {
     let Load { name, connections, depth, .. } = load;
     match (connections, depth) {
         (1, 1) => format!("{name}, 1 connection"),
+        (1, _) => format!("{name}, 1 connection × {depth}"),
         (_, 1) => format!("{name}, {connections} connections"),
         _ => format!("{name}, {connections} connections × {depth}"),
     }

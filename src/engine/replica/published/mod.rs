@@ -840,7 +840,7 @@ mod tests {
         let why = refused(Numbers { applied: Index(6), ..good });
         assert_eq!(why, format!("catching up: {} entries behind the leader", most + 1));
         let why = refused(Numbers { leader_commit: None, ..good });
-        assert_eq!(why, "catching up: the leader's commit index is not known yet");
+        assert_eq!(why, "catching up: this node does not know yet how far behind it is");
         let why = refused(Numbers { needs_snapshot: true, applied: Index(most + 7), ..good });
         assert_eq!(why, "catching up: this node needs a snapshot from the leader");
         let leader = Numbers { role: Role::Leader, leader_commit: Some(Index(most + 8)), ..good };

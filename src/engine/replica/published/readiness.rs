@@ -99,13 +99,15 @@ pub fn judge(facts: Facts) -> Result<(), Finding> {
         Facts { is_stalled_and_ineligible: true, .. } => Finding::new(Kind::Stalled, health::STALLED),
         Facts { has_leader: false, .. } => Finding::new(Kind::NoLeader, "no leader is known"),
         Facts { lag: Some(Lag::NeedsSnapshot), .. } => catching_up("this node needs a snapshot from the leader"),
-        Facts { lag: Some(Lag::Unknown), .. } => catching_up("the leader's commit index is not known yet"),
+        Facts { lag: Some(Lag::Unknown), .. } => catching_up("this node does not know yet how far behind it is"),
         Facts { lag: Some(Lag::Entries(count)), .. } => catching_up(&format!("{count} entries behind the leader")),
         Facts { lag: Some(Lag::Replays), .. } => catching_up("this node has not applied the log since its start"),
         Facts { lag: Some(Lag::Memory), .. } => catching_up(AWAITS_MEMORY),
         Facts { lag: Some(Lag::Space), .. } => catching_up("committed entries wait for disk space on this node"),
-        Facts { awaits_vote: true, .. } => catching_up("this node's vote is not committed yet"),
-        Facts { is_unpublished: true, .. } => catching_up("this node's name and client URLs are not committed yet"),
+        Facts { awaits_vote: true, .. } => catching_up("this node becomes a voter once it has stayed in sync"),
+        Facts { is_unpublished: true, .. } => {
+            catching_up("the cluster has not stored this node's name and client URLs yet")
+        }
         Facts { lacks_history: true, .. } => catching_up("history is not on yet"),
         _ => return Ok(()),
     })

@@ -173,7 +173,7 @@ fn claim(diagnostics: &Diagnostics) -> Result<Option<WitnessRefusal>, Refusal> {
     } else if facts.is_outdated_copy() {
         Some(WitnessRefusal::OutdatedCopy)
     } else if on_replica(diagnostics, |replica| replica.vouch_for_directory(system::now()))? {
-        warn!("an administrator has declared that this node's data directory is no older copy");
+        warn!("an administrator has declared that this node's data directory was not restored from an earlier copy");
         None
     } else {
         Some(WitnessRefusal::ShortCopy)

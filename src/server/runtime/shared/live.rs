@@ -107,11 +107,12 @@ impl Live {
             ("key_bytes_max", Some(state.loaded.key_bytes_max as u64)),
             ("value_bytes_max", Some(state.loaded.value_bytes_max as u64)),
             ("cluster_level", Some(state.loaded.is_level_held.into())),
-            ("witness", Some(state.loaded.witness.as_ref().map_or(0, digest_of))),
             ("tls_client_certs", client_certs),
             ("redis_flush_db0", started.redis.is_on().then_some(started.redis.may_flush_db0.into())),
         ];
         let settings = settings.into_iter().filter_map(|(key, value)| Some((format!("setting_{key}"), value?)));
+        let witness = state.loaded.witness.as_ref().map_or_else(|| "none".to_owned(), describe);
+        let settings = settings.chain([health::text_setting_counter("witness", &witness)]);
         let priority = Some(state.loaded.leader_priority).filter(|priority| *priority != DEFAULT_PRIORITY);
         let settings = settings.chain(priority.map(|priority| (health::PRIORITY_COUNTER.to_owned(), priority.into())));
         let settings =
@@ -147,7 +148,7 @@ impl Live {
     }
 }
 
-/// A number by which the nodes' settings are compared.
-fn digest_of(Witness { endpoint, region, bucket, prefix, id: _ }: &Witness) -> u64 {
-    crc32c::crc32c(format!("{endpoint} {region} {bucket} {prefix}").as_bytes()).into()
+/// The text by which the nodes' settings are compared.
+fn describe(Witness { endpoint, region, bucket, prefix, id: _ }: &Witness) -> String {
+    format!("s3://{bucket}/{prefix} at {endpoint} in {region}")
 }

@@ -248,9 +248,11 @@ impl PairFacts {
                  has passed. To claim sooner, run `raftkv witness claim` on its machine"
             ),
             Some(Obstacle::NotCurrent) => format!("node {own} has not met node {partner} since its start. {claim}"),
-            Some(Obstacle::EarlierTicket) => format!("node {own} has taken the ticket before its start. {claim}"),
+            Some(Obstacle::EarlierTicket) => format!("node {own} was restarted while it took over. {claim}"),
             Some(Obstacle::OtherHasTicket | Obstacle::TimeAlone) => {
-                format!("node {partner} has the ticket, so node {own} may lack writes. {start}. {recover}")
+                format!(
+                    "the witness has let node {partner} take over, so node {own} may lack writes. {start}. {recover}"
+                )
             }
             Some(obstacle) => {
                 format!("node {own} cannot go on alone, because {}. {start}. {recover}", obstacle.cause())
@@ -297,10 +299,12 @@ impl Obstacle {
     fn cause(self) -> &'static str {
         match self {
             Obstacle::Disarmed => "the two were in the middle of a change or a stop, which needs both",
-            Obstacle::OtherHasTicket | Obstacle::UsedTicket | Obstacle::EarlierTicket => "the ticket is used up",
-            Obstacle::TimeAlone => "it lacks the writes of a time alone that the witness shows",
+            Obstacle::OtherHasTicket | Obstacle::UsedTicket | Obstacle::EarlierTicket => {
+                "the witness has already allowed a takeover"
+            }
+            Obstacle::TimeAlone => "the witness shows that a node has gone on alone, and it lacks those writes",
             Obstacle::NoMarker => "the witness's objects were deleted",
-            Obstacle::LostClaim => "the ticket is used up, or the witness's objects were deleted",
+            Obstacle::LostClaim => "the witness has already allowed a takeover, or its objects were deleted",
             Obstacle::Frozen => "it is frozen",
             Obstacle::Unreachable => "it cannot use the witness",
             Obstacle::Unchecked => "it has not checked the witness yet",
@@ -310,7 +314,10 @@ impl Obstacle {
 }
 
 fn claim_at(node: NodeId) -> String {
-    format!("If the data directory of node {node} is no older copy, run `raftkv witness claim` on its machine")
+    format!(
+        "Unless the disk or data directory of node {node} was restored from an earlier copy, run \
+         `raftkv witness claim` on its machine"
+    )
 }
 
 fn outdated_copy(node: NodeId, shown: &str) -> String {

@@ -74,8 +74,8 @@ fn difference(wanted: &WitnessPlace, used: &WitnessPlace) -> Option<Finding> {
         return None;
     }
     let text = format!(
-        "the setting `witness` names {wanted} in {}, but the cluster uses {used} in {}. Correct the setting, or run \
-         `raftkv witness set {}`",
+        "the setting `witness` names {wanted} in {}, but the cluster uses {used} in {}. Correct the setting, or give \
+         it to all voters and run `raftkv witness set {}`",
         wanted.region,
         used.region,
         wanted.location()

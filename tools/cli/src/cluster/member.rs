@@ -180,6 +180,12 @@ impl Cluster {
         self.members.members.iter().find(|state| state.member.id.0 == id)
     }
 
+    fn peer_address(&self, row: &Row) -> Option<&str> {
+        let statuses = self.rows.iter().filter_map(|row| row.status.as_ref());
+        let mut members = statuses.flat_map(|status| &status.members);
+        members.find(|member| Some(member.id.0) == row.id).map(|member| &*member.peer_address)
+    }
+
     /// Returns how many more voters can fail without losing the majority, or `None` if no majority is available.
     fn tolerated(&self) -> Option<usize> {
         self.voters().failures_tolerated()
@@ -228,76 +234,88 @@ fn tolerated_in_words(tolerated: Option<usize>) -> String {
 
 fn list(client: &mut Client, globals: &Globals, only_known: bool) -> Result<(), Report> {
     let cluster = poll(client, only_known)?;
-    let Cluster { rows, members } = &cluster;
-    let peer_address = |row: &Row| {
-        let statuses = rows.iter().filter_map(|row| row.status.as_ref());
-        let mut members = statuses.flat_map(|status| &status.members);
-        members.find(|member| Some(member.id.0) == row.id).map(|member| member.peer_address.clone())
-    };
-    let state = |row: &Row| row.id.and_then(|id| cluster.state(id));
-    let tolerated = cluster.tolerated();
     output::line(&match globals.output {
-        Output::Json => {
-            let member = |row: &Row| -> Value {
-                json!({
-                    "id": row.id,
-                    "role": row.status.as_ref().map(|status| role(status.role)),
-                    "client_address": row.address,
-                    "peer_address": peer_address(row),
-                    "leader_priority": row.leader_priority(),
-                    "vote": state(row).map(|state| vote(state.vote)),
-                    "disk": state(row).map(|state| format!("{:016x}", state.member.incarnation.0)),
-                    "log_percent": state(row).and_then(|state| part(state, members.commit.0)),
-                })
-            };
-            let waiting = |node: &WaitingNode| {
-                let Member { id, client_address, peer_address, incarnation } = &node.member;
-                let disk = format!("{:016x}", incarnation.0);
-                json!({ "id": id.0, "client_address": client_address, "peer_address": peer_address, "disk": disk })
-            };
-            let object = json!({
-                "members": rows.iter().map(member).collect::<Vec<_>>(),
-                "waiting": members.waiting.iter().map(waiting).collect::<Vec<_>>(),
-                "failures_tolerated": tolerated,
-            });
-            status::with_witness(object, rows).to_string()
-        }
-        Output::Text => {
-            let cells = |row: &Row| {
-                let role = match &row.status {
-                    None if row.denied.is_some() => "denies access",
-                    None => "does not answer",
-                    Some(_) if !row.has_cluster() => "waits",
-                    Some(status) => role(status.role),
-                };
-                let role = match state(row).filter(|state| state.vote != Vote::Has && row.status.is_some()) {
-                    Some(state) => {
-                        part(state, members.commit.0).map_or(role.to_owned(), |part| format!("{role} {part} %"))
-                    }
-                    None => role.to_owned(),
-                };
-                let priority = row.leader_priority().map_or_else(|| "-".to_owned(), |priority| priority.to_string());
-                vec![row.name(), role, row.address.clone(), peer_address(row).unwrap_or_default(), priority]
-            };
-            let is_in_no_row = |node: &&WaitingNode| !cluster.has_empty_data_directory(node.member.id.0);
-            let waiting = members.waiting.iter().filter(is_in_no_row).map(|node| {
-                let Member { id, client_address, peer_address, .. } = &node.member;
-                vec![id.to_string(), "waits".to_owned(), client_address.clone(), peer_address.clone(), "-".to_owned()]
-            });
-            let mut priorities = rows.iter().filter_map(Row::leader_priority);
-            let columns = 4 + usize::from(priorities.any(|priority| priority != u64::from(DEFAULT_PRIORITY)));
-            let lines: Vec<_> = rows.iter().map(cells).chain(waiting).map(|line| line[..columns].to_vec()).collect();
-            let table = table::render(&["node", "role", "clients", "peers", "priority"][..columns], &[0], &lines);
-            let words = match cluster.why_no_member_answers() {
-                Some(why) => text::wrap(&format!("{why}; {HINT_ASK_MEMBER}"), 80),
-                None => tolerated_in_words(tolerated),
-            };
-            let findings = health::judge(rows).into_iter().filter(|finding| finding.kind == Kind::Replacement);
-            let countdowns: String =
-                findings.map(|finding| format!("\n{}", text::wrap(&text::printable(&finding.text), 80))).collect();
-            format!("{table}{words}{}{}{countdowns}", cluster.pair_problems(), admissions(&cluster))
-        }
+        Output::Json => list_as_json(&cluster).to_string(),
+        Output::Text => list_as_text(&cluster),
     })
+}
+
+fn list_as_json(cluster: &Cluster) -> Value {
+    let Cluster { rows, members } = cluster;
+    let member = |row: &Row| -> Value {
+        let state = row.id.and_then(|id| cluster.state(id));
+        json!({
+            "id": row.id,
+            "role": row.status.as_ref().map(|status| role(status.role)),
+            "client_address": row.address,
+            "peer_address": cluster.peer_address(row),
+            "leader_priority": row.leader_priority(),
+            "vote": state.map(|state| vote(state.vote)),
+            "disk": state.map(|state| format!("{:016x}", state.member.incarnation.0)),
+            "log_percent": state.and_then(|state| part(state, members.commit.0)),
+        })
+    };
+    let waiting = |node: &WaitingNode| {
+        let Member { id, client_address, peer_address, incarnation } = &node.member;
+        let disk = format!("{:016x}", incarnation.0);
+        json!({ "id": id.0, "client_address": client_address, "peer_address": peer_address, "disk": disk })
+    };
+    let object = json!({
+        "members": rows.iter().map(member).collect::<Vec<_>>(),
+        "waiting": members.waiting.iter().map(waiting).collect::<Vec<_>>(),
+        "failures_tolerated": cluster.tolerated(),
+    });
+    status::with_witness(object, rows)
+}
+
+fn list_as_text(cluster: &Cluster) -> String {
+    let Cluster { rows, members } = cluster;
+    let is_stray = |row: &&Row| row.id.is_none() && row.status.is_none() && row.denied.is_none();
+    let (strays, nodes): (Vec<&Row>, Vec<&Row>) = rows.iter().partition(is_stray);
+    let cells = |row: &Row| {
+        let id = row.id.map_or_else(|| "?".to_owned(), |id| id.to_string());
+        let peer_address = cluster.peer_address(row).unwrap_or("-").to_owned();
+        let priority = row.leader_priority().map_or_else(|| "-".to_owned(), |priority| priority.to_string());
+        vec![id, role_in_words(cluster, row), row.address.clone(), peer_address, priority]
+    };
+    let is_in_no_row = |node: &&WaitingNode| !cluster.has_empty_data_directory(node.member.id.0);
+    let waiting = members.waiting.iter().filter(is_in_no_row).map(|node| {
+        let Member { id, client_address, peer_address, .. } = &node.member;
+        vec![id.to_string(), "waits".to_owned(), client_address.clone(), peer_address.clone(), "-".to_owned()]
+    });
+    let mut priorities = rows.iter().filter_map(Row::leader_priority);
+    let columns = 4 + usize::from(priorities.any(|priority| priority != u64::from(DEFAULT_PRIORITY)));
+    let lines = Vec::from_iter(nodes.into_iter().map(cells).chain(waiting).map(|line| line[..columns].to_vec()));
+    let mut shown = table::render(&["node", "role", "clients", "peers", "priority"][..columns], &[0], &lines);
+    shown += &match cluster.why_no_member_answers() {
+        Some(why) => text::wrap(&format!("{why}; {HINT_ASK_MEMBER}"), 80),
+        None => tolerated_in_words(cluster.tolerated()),
+    };
+    shown += &cluster.pair_problems();
+    shown += &admissions(cluster);
+    let countdowns = health::judge(rows).into_iter().filter(|finding| finding.kind == Kind::Replacement);
+    let stray = |row: &Row| format!("the endpoint {} does not answer, and no member has that address", row.address);
+    for line in countdowns.map(|finding| finding.text).chain(strays.into_iter().map(stray)) {
+        shown += &format!("\n{}", crate::paragraph(&line));
+    }
+    shown
+}
+
+/// A node's role in the table. A member without a vote also shows how much of the log it has.
+fn role_in_words(cluster: &Cluster, row: &Row) -> String {
+    let Some(status) = &row.status else {
+        return if row.denied.is_some() { "denies access" } else { "does not answer" }.to_owned();
+    };
+    let without_vote = cluster.state(status.id.0).filter(|state| state.vote != Vote::Has);
+    if !row.has_cluster() {
+        // The member with the id of a waiting node is its former data directory, whose progress means nothing.
+        let is_waiting = cluster.members.waiting.iter().any(|node| node.member.id == status.id);
+        return if without_vote.is_some() && !is_waiting { "joining" } else { "waits" }.to_owned();
+    }
+    match without_vote.and_then(|state| part(state, cluster.members.commit.0)) {
+        Some(percent @ ..100) => format!("{}, {percent} % caught up", role(status.role)),
+        _ => role(status.role).to_owned(),
+    }
 }
 
 /// Returns the hints for all waiting nodes, each after a line break.
@@ -593,6 +611,32 @@ mod tests {
     #[test]
     fn only_voters_connected_to_the_leader_count() {
         assert_eq!([3, 2, 1].map(|heard| cluster("db", heard).tolerated()), [Some(1), Some(0), None]);
+    }
+
+    #[test]
+    fn only_a_member_that_receives_the_log_shows_its_progress() {
+        let mut cluster = cluster("db", 3);
+        cluster.members.commit = protocol::Index(200);
+        let state = &mut cluster.members.members[2];
+        (state.vote, state.matched) = (Vote::Gets, Some(protocol::Index(74)));
+        let member = Member { incarnation: Incarnation(2), ..state.member.clone() };
+        let role = |cluster: &Cluster| role_in_words(cluster, &cluster.rows[2]);
+
+        cluster.rows[2].status.as_mut().expect("it answers").role = Role::Learner;
+        assert_eq!(role(&cluster), "learner, 37 % caught up");
+        cluster.rows[2].status.as_mut().expect("it answers").cluster = ClusterId(0);
+        assert_eq!(role(&cluster), "joining");
+        cluster.members.waiting.push(WaitingNode { member, has_data: false });
+        assert_eq!(role(&cluster), "waits");
+    }
+
+    #[test]
+    fn the_endpoint_of_a_removed_node_is_no_row() {
+        let mut cluster = cluster("db", 3);
+        let without = list_as_text(&cluster);
+        cluster.rows.push(Row { id: None, address: "db9:7400".to_owned(), status: None, denied: None });
+        let line = "the endpoint db9:7400 does not answer, and no member has that address";
+        assert_eq!(list_as_text(&cluster), format!("{without}\n{line}"));
     }
 
     #[test]

@@ -46,7 +46,7 @@ pub enum WitnessVerb {
     },
     /// Stop using the witness; two voters then tolerate no failure
     Remove,
-    /// Declare that a node's data directory is no older copy, so that it may go on without the other member
+    /// Let a restarted node go on without the other; never use it on a disk that was restored from an earlier copy
     Claim,
 }
 

@@ -303,7 +303,7 @@ mod tests {
         assert!(
             said([&[("a", 4)], &[("b", 900)], &[("a", 4), ("b", 600)]]).starts_with("the archive b is 10 min behind")
         );
-        assert!(said([&[("a", 4)], &[("b", UNKNOWN)], &[]]).starts_with("the archive b lacks a base"));
+        assert!(said([&[("a", 4)], &[("b", UNKNOWN)], &[]]).starts_with("the archive b has no full backup"));
     }
 
     #[test]
@@ -355,7 +355,7 @@ mod tests {
         ];
         let rows = rows(&reports, true);
         let expected = [
-            "`tls-client-certs` differs: node 1 versus node 0; give all nodes the same value",
+            "`tls-client-certs` differs: optional on node 1, but required on node 0; give all nodes the same value",
             "node 2: a restart is needed for `io-threads`",
         ];
         assert_eq!(

@@ -86,15 +86,11 @@ pub(super) fn unchecked(node: u32, why: String, remedy: String) -> Check {
 
 /// Returns the findings of the health model, and compares the versions.
 pub(super) fn of_statuses(nodes: &[Row]) -> Vec<Check> {
-    let finding = |finding: health::Finding| {
-        Check::new(
-            "health",
-            Severity::of(!finding.kind.is_warning(), true),
-            finding.to_string(),
-            finding.remedy.unwrap_or_default(),
-        )
+    let check = |health::Topic { kind, text, remedy, details }| {
+        let text = [vec![text], details].concat().join("; ");
+        Check::new("health", Severity::of(!kind.is_warning(), true), text, remedy.unwrap_or_default())
     };
-    let mut checks: Vec<Check> = health::judge(nodes).into_iter().map(finding).collect();
+    let mut checks: Vec<Check> = health::topics(&health::judge(nodes)).into_iter().map(check).collect();
     if checks.is_empty() {
         checks.push(Check::new("health", Severity::Ok, "all is well", ""));
     }
@@ -112,14 +108,13 @@ pub(super) fn of_statuses(nodes: &[Row]) -> Vec<Check> {
     checks
 }
 
-/// Checks a cluster of fewer than three voters.
+/// Checks a cluster of fewer than three voters. If two voters tolerate no failure, the health model has said why.
 fn redundancy(nodes: &[Row]) -> Option<Check> {
     let pair = health::PairStatus::of(nodes);
     let listed = nodes.iter().filter(|node| node.id.is_some() && node.role() != "learner").count();
     let remedy = match (pair.as_ref().map_or(listed, |pair| pair.voters), pair) {
-        (3.., _) => return None,
         (_, Some(pair)) if pair.fails_over => return Some(Check::new("redundancy", Severity::Ok, pair.line(), "")),
-        (2, None) => "run three or five nodes, or give these two a witness with `raftkv witness set`",
+        (2.., _) => return None,
         (_, None) => "run three or five nodes",
         (_, Some(_)) => "the witness needs two voters that are both healthy, and can both use it",
     };
@@ -362,6 +357,33 @@ mod tests {
             certificate_renewal_seconds: Some(14 * DAY_SECONDS),
             peers: vec![PeerDistance { node: 0, round_trip_us: 400, clock_ahead_ms: 3 }],
         }
+    }
+
+    #[test]
+    fn a_lost_disk_is_one_problem() {
+        use health::{Finding, Kind};
+        use protocol::reply::{NodeStatus, Role};
+        use protocol::{ClusterId, NodeId};
+
+        let node = |id, role, findings: &[(Kind, &str)]| {
+            let mut status = NodeStatus { id: NodeId(id), cluster: ClusterId(1), role, ..NodeStatus::default() };
+            let finding = |&(kind, text): &(Kind, &str)| Finding {
+                causes: protocol::phrases::causes_of_finding(text),
+                ..Finding::new(kind, text)
+            };
+            Finding::report(findings.iter().map(finding).collect(), &mut status);
+            Row { id: Some(id), address: String::new(), status: Some(status), denied: None }
+        };
+        let refuses = (Kind::Refused, "refused node 2: its disk is new");
+        let refused = ["node 0 refuses this node: its disk is new", "node 1 refuses this node: its disk is new"];
+        let checks = of_statuses(&[
+            node(0, Role::Leader, &[refuses, (Kind::Replacement, "it is replaced in 296 s")]),
+            node(1, Role::Follower, &[refuses]),
+            node(2, Role::Follower, &refused.map(|text| (Kind::Refused, text))),
+        ]);
+        let failed =
+            Vec::from_iter(checks.iter().filter(|check| check.result != Severity::Ok).map(|check| &check.text));
+        assert_eq!(failed, ["nodes 0, 1: refused node 2: its disk is new; node 0: it is replaced in 296 s"]);
     }
 
     type Fault = fn(&mut DoctorFacts);

@@ -145,11 +145,15 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, verb: &UserVerb) -> Re
         }
     };
     let revision = written.map_err(|error| refused(&error, name))?.revision;
-    // The change has been applied even if the notes cannot be fetched.
-    let mut notes = Listing::fetch(client).map(|list| view::notes(&list, Some(name))).unwrap_or_default();
-    if matches!(verb, UserVerb::Remove { .. }) {
-        notes.extend(certificate::notes_on_removal(name));
-    }
+    let notes = match verb {
+        UserVerb::Remove { .. } => Vec::from_iter(certificate::notes_on_removal(name)),
+        UserVerb::Grant(_) | UserVerb::Revoke(_) | UserVerb::GrantRole(_) | UserVerb::RevokeRole(_) => {
+            // The change has been applied even if the users cannot be fetched.
+            let list = Listing::fetch(client).ok();
+            Vec::from_iter(list.as_ref().and_then(view::note_on_default))
+        }
+        _ => Vec::new(),
+    };
     let text = view::noted(&format!("{did} {what} {name} (revision {revision})"), &notes);
     let object = json!({ "ok": true, "did": did, "user": name, "revision": revision.0, "notes": notes });
     output::done(globals, &text, &object)

@@ -20,7 +20,7 @@ pub(crate) struct Listing {
 
 /// Formats the output of `user list`.
 pub(super) fn list(list: &Listing, output: Output) -> String {
-    let mut notes = notes(list, None);
+    let mut notes = Vec::from_iter(note_on_default(list));
     if !list.is_administrator() {
         notes.push("only an administrator sees all users".to_owned());
     }
@@ -80,31 +80,27 @@ pub(super) fn caller(list: &Listing, output: Output) -> String {
     }
 }
 
-/// Returns suggested next steps for the cluster and for the user that was just changed.
-pub(super) fn notes(list: &Listing, changed: Option<&str>) -> Vec<String> {
-    let others = || list.users.iter().filter(|user| user.id != UserId::DEFAULT);
-    let mut notes = Vec::new();
-    if let Some(User { name, .. }) = others().find(|user| Some(user.name.as_str()) == changed && list.has_nothing(user))
-    {
-        notes.push(format!("{name} has no permissions of its own: `raftkv user grant {name} read,write PREFIX`"));
-    }
-    let Some(public) = list.users.iter().find(|user| is_public(user)) else { return notes };
+/// Says so if `default` may write all keys, because the permissions of other users then protect nothing.
+pub(super) fn note_on_default(list: &Listing) -> Option<String> {
+    let public = list.users.iter().find(|user| is_public(user))?;
     let rights = list.rights_on_all_keys(public);
-    if rights.contains(Rights::WRITE) {
-        let has_administrator = others().any(|user| list.rights_on_all_keys(user).contains(Rights::ADMIN));
-        let open_role = list.roles_of(public).find(|role| role_on_all_keys(role).contains(Rights::WRITE));
-        notes.push(format!("`default` is unrestricted: every client has {rights} on all keys"));
-        notes.push(match (has_administrator, open_role) {
-            (true, None) => "to restrict it: `raftkv user revoke default read,write ''`".to_owned(),
-            (true, Some(role)) => format!("to restrict it: `raftkv user revoke-role default {}`", role.name),
-            (false, _) => "to restrict it, first run `raftkv user grant NAME admin ''`".to_owned(),
-        });
+    if !rights.contains(Rights::WRITE) {
+        return None;
     }
-    notes
+    let mut others = list.users.iter().filter(|user| user.id != UserId::DEFAULT);
+    let has_administrator = others.any(|user| list.rights_on_all_keys(user).contains(Rights::ADMIN));
+    let open_role = list.roles_of(public).find(|role| role_on_all_keys(role).contains(Rights::WRITE));
+    let step = match (has_administrator, open_role) {
+        (true, None) => "run `raftkv user revoke default read,write ''`".to_owned(),
+        (true, Some(role)) => format!("run `raftkv user revoke-role default {}`", role.name),
+        (false, _) => "first run `raftkv user grant NAME admin ''`".to_owned(),
+    };
+    Some(format!("`default` is unrestricted: every client has {rights} on all keys; to restrict it, {step}"))
 }
 
 pub(crate) fn noted(text: &str, notes: &[String]) -> String {
-    notes.iter().fold(text.to_owned(), |text, note| format!("{text}\nnote: {note}"))
+    let wrapped = |note| text::wrap(&format!("note: {note}"), table::COLUMNS);
+    notes.iter().fold(text.to_owned(), |text, note| format!("{text}\n{}", wrapped(note)))
 }
 
 pub(crate) fn keys(prefix: &[u8]) -> String {
