@@ -136,7 +136,7 @@ impl FromStr for Shape {
         let (name, numbers) = text.split_once(':').unwrap_or((text, "1"));
         let (name, mix) = match name {
             "put" => ("put", Mix::only(Kind::Create)),
-            "update" => ("update", Mix::only(Kind::Update)),
+            "update" | "set" => ("update", Mix::only(Kind::Update)),
             "get" => ("get", Mix::only(Kind::Read)),
             "mix" => ("mix", Mix::reads(0.5)),
             other => return Err(format!("unknown load `{other}`; use put, update, get or mix")),

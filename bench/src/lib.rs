@@ -70,6 +70,7 @@ enum Workload {
     /// Create new keys
     Put(Shared<LoadArgs>),
     /// Overwrite random keys of a set, which is written first
+    #[command(alias = "set")]
     Update(Shared<LoadArgs>),
     /// Read random keys of a set linearizably; the set is written first
     Get(Shared<LoadArgs>),

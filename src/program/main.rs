@@ -396,11 +396,9 @@ mod tests {
     fn words_of_other_stores_and_shells_suggest_the_command() {
         for (word, command) in [
             ("delete", "remove"),
-            ("del", "remove"),
-            ("rm", "remove"),
+            ("DEL", "remove"),
             ("dir", "ls"),
             ("list", "scan"),
-            ("set", "update"),
             ("SET", "update"),
             ("incr", "increment"),
             ("health", "status"),

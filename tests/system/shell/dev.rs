@@ -66,6 +66,51 @@ fn free_ports_are_printed_and_kept_through_restarts() {
     succeeded(&dev.run(&format!("get k --endpoints {}", started["endpoints"][2].as_str().expect("text"))));
 }
 
+/// The README's commands, pasted as one block. No endpoint is given, so they must find the cluster by its directory.
+#[test]
+fn a_status_right_after_each_step_has_no_false_complaint() {
+    let dev = Dev::new();
+    let complaints = || {
+        let status: Value = serde_json::from_slice(&dev.run("status -o json").stdout).expect("one object");
+        let kinds =
+            status["findings"].as_array().expect("a list").iter().filter_map(|finding| finding["kind"].as_str());
+        // A busy machine has slow disks.
+        let is_about_links = |kind: &&str| ["down", "unreachable", "not_connected", "not_formed"].contains(kind);
+        Vec::from_iter(kinds.filter(is_about_links).map(str::to_owned))
+    };
+    dev.json("start --base-port 0");
+    assert_eq!(complaints(), [""; 0]);
+    for node in [0, 1, 2, 0] {
+        dev.json(&format!("kill {node}"));
+        assert_eq!(complaints(), ["down"]);
+        assert_eq!(dev.json(&format!("restart {node}"))["rejoined"], true);
+        assert_eq!(complaints(), [""; 0]);
+    }
+    for node in 0..3 {
+        dev.json(&format!("kill {node}"));
+    }
+    assert!(succeeded(&dev.run("dev restart 0")).contains("has not rejoined"));
+}
+
+#[test]
+fn the_words_of_other_stores_are_commands() {
+    let dev = Dev::new();
+    let started = dev.json("start --nodes 1 --base-port 0");
+    let run = |line: &str| dev.run(&format!("{line} --endpoints {}", started["endpoints"][0].as_str().expect("text")));
+    let steps = [r#"{"op":"set","key":"d","value":"4"}"#, r#"{"op":"del","key":"c"}"#, r#"{"op":"rm","key":"e"}"#];
+    std::fs::write(dev.0.path().join("batch"), steps.join("\n")).expect("written");
+    std::fs::write(dev.0.path().join("steps"), format!(r#"{{"then":[{}]}}"#, steps.join(","))).expect("written");
+    for line in ["batch batch", "txn steps"] {
+        for line in
+            ["set a 1", "explain set b 2", "set c 3", "set e 5", "set f 6", "del a", "rm b", "explain rm f", line]
+        {
+            succeeded(&run(line));
+        }
+        assert_eq!(Vec::from_iter(succeeded(&run("ls")).split_whitespace()), ["d"]);
+        succeeded(&run("rm d"));
+    }
+}
+
 #[test]
 fn the_dashboard_shows_keys_without_a_login_and_others_cannot_read_the_logs_c93_c145() {
     let dev = Dev::new();

@@ -270,7 +270,8 @@ pub fn endpoints(globals: &Globals) -> Vec<String> {
     if !globals.endpoints.is_empty() {
         return globals.given_endpoints();
     }
-    (0..LOCAL_NODES).map(|node| format!("127.0.0.1:{}", LOCAL_BASE_PORT + 10 * node)).collect()
+    let on_default_port = |node| format!("127.0.0.1:{}", LOCAL_BASE_PORT + 10 * node);
+    dev::endpoints_on_other_ports().unwrap_or_else(|| (0..LOCAL_NODES).map(on_default_port).collect())
 }
 
 /// Loads the TLS and login settings from the flags. On failure, prints the error and returns the exit code.

@@ -56,6 +56,7 @@ enum Operation {
     /// Create new keys
     Put,
     /// Overwrite existing keys
+    #[value(alias = "set")]
     Update,
     /// Linearizable reads
     Get,

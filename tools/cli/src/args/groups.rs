@@ -29,8 +29,12 @@ pub(super) fn with_headings(whole: Command) -> Command {
     for (heading, names) in COMMAND_GROUPS {
         let entries = names.iter().map(|name| {
             // clap adds `help` only when it parses.
-            let about = whole.find_subcommand(name).and_then(Command::get_about).cloned();
-            Command::new(name).about(about.unwrap_or_else(|| "Show this text, or the help of a command".into()))
+            let Some(command) = whole.find_subcommand(name) else {
+                return Command::new(name).about("Show this text, or the help of a command");
+            };
+            let about = command.get_about().map(ToString::to_string).unwrap_or_default();
+            let aliases = Vec::from_iter(command.get_visible_aliases()).join(", ");
+            Command::new(name).about(if aliases.is_empty() { about } else { format!("{about} (also: {aliases})") })
         });
         let mut group =
             Command::new("").disable_help_subcommand(true).subcommands(entries).help_template("{subcommands}");

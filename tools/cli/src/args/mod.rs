@@ -30,6 +30,7 @@ use crate::security::certificate::CertificateArgs;
 use crate::security::role::RoleVerb;
 use crate::security::user::UserVerb;
 use crate::undo::UndoArgs;
+use synonyms::{REMOVE_ALIASES, UPDATE_ALIASES};
 
 /// Help texts for the notations of keys and values.
 const KEY: &str = "Text, - (standard input), @FILE, hex:.., b64:.., or text:.. to escape those; 1 byte to 4 KiB, or key-bytes-max if lower";
@@ -136,7 +137,7 @@ pub enum ClientCommand {
         lasts: ExpiryArgs,
     },
     /// Create or replace a key
-    #[command(before_help = examples::UPDATE)]
+    #[command(before_help = examples::UPDATE, visible_aliases = UPDATE_ALIASES)]
     Update {
         #[arg(help = KEY, allow_negative_numbers = true)]
         key: String,
@@ -163,7 +164,7 @@ pub enum ClientCommand {
         key: String,
     },
     /// Remove a key, or all keys with a prefix
-    #[command(before_help = examples::REMOVE)]
+    #[command(before_help = examples::REMOVE, visible_aliases = REMOVE_ALIASES)]
     Remove {
         #[arg(help = KEY, allow_negative_numbers = true, required_unless_present = "prefix")]
         key: Option<String>,
@@ -213,7 +214,7 @@ pub enum ClientCommand {
         file: Option<PathBuf>,
     },
     /// Check conditions and apply steps atomically
-    #[command(before_help = examples::TRANSACTION)]
+    #[command(before_help = examples::TRANSACTION, visible_alias = "txn")]
     Transaction {
         /// File with one JSON object; `-` or omitted = standard input
         file: Option<PathBuf>,
@@ -468,7 +469,7 @@ pub enum ExplainVerb {
         value: String,
     },
     /// Create or replace a key
-    #[command(before_help = examples::EXPLAIN)]
+    #[command(before_help = examples::EXPLAIN, aliases = UPDATE_ALIASES)]
     Update {
         #[arg(help = KEY, allow_negative_numbers = true)]
         key: String,
@@ -482,7 +483,7 @@ pub enum ExplainVerb {
         key: String,
     },
     /// Remove a key
-    #[command(before_help = examples::EXPLAIN)]
+    #[command(before_help = examples::EXPLAIN, aliases = REMOVE_ALIASES)]
     Remove {
         #[arg(help = KEY, allow_negative_numbers = true)]
         key: String,
@@ -601,7 +602,7 @@ pub enum MemberVerb {
         dry_run: bool,
     },
     /// Remove a member; its process exits and its data is kept
-    #[command(before_help = examples::MEMBER)]
+    #[command(before_help = examples::MEMBER, aliases = REMOVE_ALIASES)]
     Remove(MemberChangeArgs),
     /// Admit a member's new data directory in place of a lost one
     #[command(before_help = examples::MEMBER)]
@@ -663,7 +664,7 @@ pub struct DevArgs {
     #[arg(long, global = true, value_name = "N")]
     pub nodes: Option<u32>,
     /// Directory for data and logs
-    #[arg(long, global = true, default_value = "raftkv-dev", value_parser = directory(), value_name = "DIR")]
+    #[arg(long, global = true, default_value = crate::dev::DEFAULT_DIR, value_parser = directory(), value_name = "DIR")]
     pub dir: PathBuf,
     /// Client port of node 0; node i uses PORT + 10*i, and the next port for peers; 0 = choose free ports [default: 7400, or that of the existing cluster]
     #[arg(long, global = true, value_name = "PORT")]
@@ -691,7 +692,7 @@ pub enum DevVerb {
         /// Node id
         node: u32,
     },
-    /// Restart a node, stopping it cleanly first if it is running
+    /// Restart a node, stopping it cleanly first if it is running, and wait until it has rejoined
     Restart {
         /// Node id
         node: u32,

@@ -1,15 +1,20 @@
-//! Suggestions for command and flag names that users know from shells and other stores.
+//! The names of commands and flags that users know from shells and other stores. A few are aliases, and the others
+//! lead to a suggestion.
 
 use std::ffi::OsStr;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Command, Error};
 
+/// The aliases work wherever their command's name does.
+pub(crate) const UPDATE_ALIASES: [&str; 1] = ["set"];
+pub(crate) const REMOVE_ALIASES: [&str; 2] = ["del", "rm"];
+
 const SYNONYMS: &[(&str, &[&str])] = &[
-    ("remove", &["delete", "del", "rm", "unset", "erase", "drop", "unlink"]),
+    ("remove", &["delete", "unset", "erase", "drop", "unlink"]),
     ("ls", &["dir", "tree"]),
     ("scan", &["list", "keys", "range", "prefix", "find", "count"]),
-    ("update", &["set", "write", "upsert", "replace", "store"]),
+    ("update", &["write", "upsert", "replace", "store"]),
     ("put", &["create", "add", "insert", "new", "setnx"]),
     ("get", &["read", "show", "cat", "fetch", "view"]),
     ("cas", &["compare-and-set", "compare-and-swap", "swap"]),
@@ -23,7 +28,6 @@ const SYNONYMS: &[(&str, &[&str])] = &[
     ("top", &["stats", "monitor", "hotkeys"]),
     ("clients", &["connections", "who"]),
     ("status", &["health", "info", "members", "nodes", "cluster", "ping", "endpoint", "alarm"]),
-    ("transaction", &["txn"]),
     ("watch", &["follow", "subscribe", "tail"]),
     ("history", &["compact", "compaction", "versions", "revisions", "diff", "blame"]),
     ("undo", &["revert", "rollback", "undelete"]),
@@ -63,6 +67,17 @@ const RANGE_TIPS: &[(&str, &[&str], &str)] = &[
     ("export", &["--prefix"], "the prefix needs no flag: `raftkv export PREFIX`"),
 ];
 
+/// Resolves an alias in the field `op` of a batch or a transaction.
+pub(crate) fn operation(word: &str) -> &str {
+    if UPDATE_ALIASES.contains(&word) {
+        "update"
+    } else if REMOVE_ALIASES.contains(&word) {
+        "remove"
+    } else {
+        word
+    }
+}
+
 /// Adds a suggestion to an error about an unknown command or flag, if the name is a known synonym.
 pub fn suggest<'a>(error: &mut Error, whole: &Command, mut typed: impl Iterator<Item = &'a OsStr>) {
     if let (ErrorKind::UnknownArgument, Some(ContextValue::String(flag))) =
@@ -87,12 +102,15 @@ pub fn suggest<'a>(error: &mut Error, whole: &Command, mut typed: impl Iterator<
         error.insert(ContextKind::Suggested, tip);
         return;
     }
-    let meant = SYNONYMS.iter().find(|(_, words)| words.contains(&word.to_lowercase().as_str()));
+    // Users of Redis write commands in capitals.
+    let lowercase = word.to_lowercase();
+    let synonym = SYNONYMS.iter().find(|(_, words)| words.contains(&lowercase.as_str())).map(|(name, _)| *name);
+    let meant = whole.find_subcommand(&lowercase).map(Command::get_name).or(synonym);
     // Suggest only for the first word. After a command, as in `raftkv log list`, the word has a different meaning.
     let is_first = typed.find(|part| *part == word.as_str() || whole.find_subcommand(part).is_some());
-    if let (ErrorKind::InvalidSubcommand, Some((meant, _))) = (error.kind(), meant)
+    if let (ErrorKind::InvalidSubcommand, Some(meant)) = (error.kind(), meant)
         && is_first.is_some_and(|part| part == word.as_str())
     {
-        error.insert(ContextKind::SuggestedSubcommand, ContextValue::Strings(vec![(*meant).to_owned()]));
+        error.insert(ContextKind::SuggestedSubcommand, ContextValue::Strings(vec![meant.to_owned()]));
     }
 }

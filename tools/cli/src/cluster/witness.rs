@@ -18,6 +18,7 @@ use serde_json::json;
 use terminal::ProgressLine;
 
 use crate::args::Globals;
+use crate::args::synonyms::REMOVE_ALIASES;
 use crate::cluster::status;
 use crate::diagnosis::reports::Source;
 use crate::output::report::Report;
@@ -45,6 +46,7 @@ pub enum WitnessVerb {
         dry_run: bool,
     },
     /// Stop using the witness; two voters then tolerate no failure
+    #[command(aliases = REMOVE_ALIASES)]
     Remove,
     /// Let a restarted node go on without the other; never use it on a disk that was restored from an earlier copy
     Claim,

@@ -2,6 +2,7 @@
 
 mod ports;
 mod process;
+mod settling;
 mod state;
 mod tls;
 
@@ -27,10 +28,10 @@ use ports::{FreePorts, Port};
 use process::{Outlives, Process};
 use state::{Locked, State};
 
+/// The directory of a cluster unless `--dir` names another.
+pub(crate) const DEFAULT_DIR: &str = "raftkv-dev";
 /// The timeout for a cluster to elect a leader, or for a restarted node to answer.
 const READY_WITHIN: Duration = Duration::from_secs(20);
-/// The time to wait for a restarted node to learn of the leader.
-const LEADER_WITHIN: Duration = Duration::from_secs(3);
 /// The time to wait for all nodes to serve reads once there is a leader. A removed or full node never does.
 const SERVING_WITHIN: Duration = Duration::from_secs(5);
 /// The time a server has to exit after SIGTERM.
@@ -54,6 +55,15 @@ pub(crate) fn run(arguments: &DevArgs, globals: &Globals) -> Result<ExitCode, Re
         Some(DevVerb::Kill { node }) => kill(arguments, globals, *node),
         Some(DevVerb::Restart { node }) => restart(arguments, globals, *node),
     }
+}
+
+/// The endpoints of the cluster in the default directory, if it runs on other ports than the default ones.
+pub(crate) fn endpoints_on_other_ports() -> Option<Vec<String>> {
+    let state = State::read(Path::new(DEFAULT_DIR)).ok()??;
+    if state.base_port == crate::LOCAL_BASE_PORT || state.running_nodes().is_empty() {
+        return None;
+    }
+    Some(state.endpoints())
 }
 
 /// Prints the result: `text`, or a JSON object with `fields`.
@@ -130,6 +140,10 @@ fn socket(dir: &Path, node: u32) -> String {
     format!("unix:{}/node-{node}", dir.display())
 }
 
+fn all_endpoints(state: &State, dir: &Path) -> Vec<String> {
+    (0..state.nodes).flat_map(|node| [state.endpoint(node), socket(dir, node)]).collect()
+}
+
 /// Starts the nodes that are not running, and returns their processes.
 fn start_missing(locked: &mut Locked, outlives: Outlives) -> Result<Vec<(u32, Child)>, Report> {
     let missing: Vec<u32> = (0..locked.state().nodes).filter(|node| locked.state().running(*node).is_none()).collect();
@@ -162,12 +176,12 @@ fn start_node(locked: &mut Locked, node: u32, outlives: Outlives) -> Result<Chil
 /// Waits until there is a leader, and the nodes serve clients. Fails early if a node has exited.
 fn wait_until_ready(globals: &Globals, state: &State, dir: &Path) -> Result<u32, Report> {
     let deadline = Instant::now() + READY_WITHIN;
-    let endpoints: Vec<String> = (0..state.nodes).flat_map(|node| [state.endpoint(node), socket(dir, node)]).collect();
     loop {
         // Each poll uses a new client, which does not remember earlier connection failures.
-        let mut client = probe(globals, dir, endpoints.clone())?;
+        let mut client = probe(globals, dir, all_endpoints(state, dir))?;
         if let Some(leader) = leader(&mut client) {
             wait_until_serving(globals, state, dir)?;
+            settling::wait_until_joined(globals, state, dir, &state.running_nodes())?;
             return Ok(leader);
         }
         let ended = (0..state.nodes).find(|node| state.noted(*node).is_some() && state.running(*node).is_none());
@@ -427,6 +441,7 @@ fn kill(arguments: &DevArgs, globals: &Globals, node: u32) -> Result<ExitCode, R
         return done(globals, &format!("node {node} is not running"), json!({ "node": node, "killed": false }));
     };
     process.kill_and_wait().map_err(|error| not_stopped(&process, &error))?;
+    settling::wait_until_missed(globals, locked.state(), locked.dir(), node)?;
     let text = format!(
         "node {node} killed (SIGKILL, pid {}); `raftkv dev restart {node}{}` starts it again",
         process.pid,
@@ -440,25 +455,25 @@ fn restart(arguments: &DevArgs, globals: &Globals, node: u32) -> Result<ExitCode
     known_node(&locked, node)?;
     stop(locked.state().running(node).as_slice())?;
     start_node(&mut locked, node, Outlives::Parent)?;
-    let (state, address) = (locked.state(), locked.state().endpoint(node));
-    let deadline = Instant::now() + READY_WITHIN;
-    // The node has rejoined once it knows the leader. Without a quorum there is no leader to wait for.
-    let in_its_cluster = Instant::now() + LEADER_WITHIN;
-    let quorum = (0..state.nodes).filter(|node| state.running(*node).is_some()).count() > state.nodes as usize / 2;
+    let (state, dir, address) = (locked.state(), locked.dir(), locked.state().endpoint(node));
+    wait_until_answering(globals, state, dir, node)?;
+    let has_rejoined = settling::wait_until_joined(globals, state, dir, &[node])?;
+    let remark = if has_rejoined { "" } else { ", but has not rejoined its cluster; `raftkv status` says why" };
+    let text = format!("node {node} is running again at {address}{remark}");
+    done(globals, &text, json!({ "node": node, "address": address, "rejoined": has_rejoined }))
+}
+
+/// Fails early if the node has exited.
+fn wait_until_answering(globals: &Globals, state: &State, dir: &Path, node: u32) -> Result<(), Report> {
+    let (address, deadline) = (state.endpoint(node), Instant::now() + READY_WITHIN);
     loop {
-        let mut client = probe(globals, locked.dir(), vec![address.clone()])?;
-        if let Ok(status) = client.status_of(&address).or_else(|_| client.status_of(&socket(locked.dir(), node)))
-            && (status.leader.is_some() || !quorum || Instant::now() >= in_its_cluster)
-        {
-            let text = format!("node {node} is running again at {address}");
-            return done(globals, &text, json!({ "node": node, "address": address }));
+        let mut client = probe(globals, dir, vec![address.clone()])?;
+        if client.status_of(&address).or_else(|_| client.status_of(&socket(dir, node))).is_ok() {
+            return Ok(());
         }
         if state.running(node).is_none() || Instant::now() >= deadline {
-            let tail = process::log_tail(locked.dir(), node);
-            return Err(Report::local(
-                format!("node {node} does not answer; the end of its log:\n{tail}"),
-                Effect::None,
-            ));
+            let what = format!("node {node} does not answer; the end of its log:\n{}", process::log_tail(dir, node));
+            return Err(Report::local(what, Effect::None));
         }
         std::thread::sleep(POLL_INTERVAL);
     }
@@ -469,7 +484,7 @@ fn nodes(count: usize) -> String {
 }
 
 fn dir_flag(dir: &Path) -> String {
-    if dir == Path::new("raftkv-dev") { String::new() } else { format!(" --dir {}", dir.display()) }
+    if dir == Path::new(DEFAULT_DIR) { String::new() } else { format!(" --dir {}", dir.display()) }
 }
 
 /// The address of a follower's dashboard, which stays up when the reader kills the leader.

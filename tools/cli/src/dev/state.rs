@@ -111,6 +111,10 @@ impl State {
     pub(super) fn running(&self, node: u32) -> Option<Process> {
         self.noted(node).filter(Process::is_alive)
     }
+
+    pub(super) fn running_nodes(&self) -> Vec<u32> {
+        (0..self.nodes).filter(|node| self.running(*node).is_some()).collect()
+    }
 }
 
 impl Locked {

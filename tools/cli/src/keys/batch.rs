@@ -11,7 +11,7 @@ use protocol::command::{BATCH_OPERATIONS_MAX, BatchBuilder, Operation};
 use protocol::reply::{Reason, Status};
 use serde_json::json;
 
-use crate::args::Globals;
+use crate::args::{Globals, synonyms};
 use crate::output::report::Report;
 use crate::security::denied;
 use crate::transfer::records::{self, Fields, Input};
@@ -98,7 +98,7 @@ fn line_of(fields: &Fields) -> Result<Line, String> {
     let Some(op) = fields.find("op") else {
         return Err("no \"op\"; `raftkv import` loads keys with their values".to_owned());
     };
-    let (what, has_value) = match op.as_str() {
+    let (what, has_value) = match op.as_str().map(synonyms::operation) {
         Some("put") => (LineOperation::Put, true),
         Some("update") => (LineOperation::Update, true),
         Some("remove") => (LineOperation::Remove, false),

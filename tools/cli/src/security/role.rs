@@ -9,6 +9,7 @@ use protocol::users::Rights;
 use serde_json::{Value, json};
 use terminal::table;
 
+use crate::args::synonyms::REMOVE_ALIASES;
 use crate::args::{Globals, examples};
 use crate::output::report::Report;
 use crate::output::{self};
@@ -22,7 +23,7 @@ pub enum RoleVerb {
     #[command(before_help = examples::ROLE)]
     Add(Named),
     /// Remove a role, and take it from all users
-    #[command(before_help = examples::ROLE)]
+    #[command(before_help = examples::ROLE, aliases = REMOVE_ALIASES)]
     Remove(Named),
     /// Set a role's rights on a prefix, a key or a range
     #[command(before_help = examples::ROLE)]

@@ -8,6 +8,7 @@ use protocol::command::Operation;
 use protocol::transaction::{Action, CompareTarget, Comparison, Condition, RangeRead, Step, TransactionBuilder, Ttl};
 use serde_json::{Map, Value};
 
+use crate::args::synonyms;
 use crate::coordination::lease;
 use crate::keys::{scan, ttl};
 use crate::text::{self, json};
@@ -233,7 +234,7 @@ impl ParsedStep {
         if !object.contains_key("op") && ["if", "then", "else"].iter().any(|name| object.contains_key(*name)) {
             return Ok(Self { nested: Some(read_transaction(object)?), ..Self::default() });
         }
-        let op = object.get("op").and_then(Value::as_str).ok_or("no \"op\"")?.to_owned();
+        let op = synonyms::operation(object.get("op").and_then(Value::as_str).ok_or("no \"op\"")?).to_owned();
         let (own, has_value, can_expire): (&[&str], bool, bool) = match op.as_str() {
             "put" | "update" => (&[], true, true),
             "cas" => (&["revision"], true, true),

@@ -12,6 +12,7 @@ use notation::items;
 use protocol::users::{NAME_BYTES_MAX, Rights, is_name};
 use serde_json::json;
 
+use crate::args::synonyms::REMOVE_ALIASES;
 use crate::args::{Globals, examples};
 use crate::connection::password;
 use crate::output;
@@ -26,7 +27,7 @@ pub enum UserVerb {
     #[command(before_help = examples::USER_PASSWORD)]
     Add(Credentials),
     /// Remove a user
-    #[command(before_help = examples::USER)]
+    #[command(before_help = examples::USER, aliases = REMOVE_ALIASES)]
     Remove {
         /// User name
         #[arg(value_parser = parse_name)]
