@@ -304,7 +304,7 @@ impl Obstacle {
             }
             Obstacle::TimeAlone => "the witness shows that a node has gone on alone, and it lacks those writes",
             Obstacle::NoMarker => "the witness's objects were deleted",
-            Obstacle::LostClaim => "the witness has already allowed a takeover, or its objects were deleted",
+            Obstacle::LostClaim => "a takeover was already allowed, or the witness's objects were deleted",
             Obstacle::Frozen => "it is frozen",
             Obstacle::Unreachable => "it cannot use the witness",
             Obstacle::Unchecked => "it has not checked the witness yet",
