@@ -51,7 +51,7 @@ def mistakes() -> None:
     check_keys_are_back()
 
     removal = remove_keys()
-    laptop.sh("raftkv history compact --all --yes")
+    laptop.sh("raftkv history compact --all")
     cluster.check_archive()
     # The archive is a directory on the archiver's host, whose certificate is an administrator's.
     archiver.sh(f"set -a; . <(grep ^RAFTKV_ {ARCHIVER_SETTINGS})")
