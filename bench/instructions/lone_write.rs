@@ -69,6 +69,7 @@ fn encoded_update(number: u64) -> (Bytes, u32) {
 impl Leader {
     fn write(&mut self, body: Bytes, body_checksum: u32) {
         self.turn(Input::Request(Request::Propose {
+            may_forward: false,
             reply_to: ReplyTo::default(),
             body,
             body_checksum,

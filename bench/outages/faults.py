@@ -15,7 +15,7 @@ from contextlib import AbstractContextManager
 from dataclasses import dataclass
 
 from bucket import Bucket
-from cluster import Cluster, Failure, Raftkv
+from cluster import ETCD_PORT, NATIVE_PORT, REDIS_PORT, Cluster, Failure, Raftkv
 from hosts import ROOT, SWITCH_ADDRESS, switch_port, volume
 from record import Target
 
@@ -266,6 +266,11 @@ PAIR_FAULTS = {
     "stopped-offline": Fault("SIGTERM, while the bucket is silent", Layer.PROCESS, stopped_without_bucket),
 }
 LEADER_FAULTS = {
+    "no-client-port": Fault(
+        "the packets to its client ports are dropped, and it goes on leading",
+        Layer.NETWORK,
+        dropping(*(f"{INCOMING} tcp dport {port}" for port in (NATIVE_PORT, ETCD_PORT, REDIS_PORT))),
+    ),
     "cut-and-slow": Fault(
         "as cut-link, and the other follower's syncs take 0.5 s for one second in eight",
         Layer.NETWORK,

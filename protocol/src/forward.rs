@@ -1,10 +1,14 @@
-//! Writes that a node forwards to the leader on behalf of its Redis clients, and their results.
+//! Writes that a node forwards to the leader on behalf of its clients, and their results.
 
 use bytes::Bytes;
 
 use crate::ids::{Sequence, SessionId, UserId};
 use crate::reply::Reason;
 use crate::transaction::StepResult;
+
+/// A node that announces this feature level forwards the writes of native clients, and executes them as the leader. The
+/// cluster need not have reached the level.
+pub const NATIVE_FORWARDING_LEVEL: u32 = 11;
 
 /// A write that is forwarded to the leader.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -17,6 +21,9 @@ pub struct Write {
     pub sequence: Sequence,
     /// The encoded command. From feature level 8 on, a credential may precede it.
     pub body: Bytes,
+    /// How long a native client still waits, in milliseconds, or 0 for any other write. A native client's write gets a
+    /// [`ForwardResult::Whole`] if it is executed.
+    pub timeout_ms: u32,
 }
 
 /// The result of a forwarded write.
@@ -30,6 +37,8 @@ pub enum ForwardResult {
     Stopped,
     /// An earlier attempt was executed, but the session no longer stores its results.
     ResultsGone,
+    /// The state machine has executed or refused a native client's write, with this result in the nodes' own encoding.
+    Whole(Bytes),
     /// The write was not executed and never will be.
     NotExecuted(Reason),
     /// The write may have been executed, or may still be executed later.

@@ -108,6 +108,7 @@ pub const VERSION_MAX: u16 = 1;
 ///    this level only with the first of them.
 /// 10. Two voters can have a [witness](pair). A cluster reaches this level only when one is set.
 /// 11. The TTLs of keys count a [downtime]. A cluster reaches this level only after an outage, and with a Redis port.
+///     A node that announces it also [forwards native writes](forward::NATIVE_FORWARDING_LEVEL).
 pub const FEATURE_LEVEL: u32 = 11;
 /// The feature level to which a leader raises its cluster before it logs a command. Lower levels occur only in stored
 /// data, and under a leader of version 0.9.0.

@@ -150,6 +150,8 @@ pub enum Reason {
     RemovalTooLarge = 49,
     /// An administrator has frozen the cluster for a move back to etcd, so no key, lease or user may change.
     Frozen = 50,
+    /// So many sessions and leases are open that the cluster opens no further lease.
+    TooManyLeases = 51,
     /// A reason that this version does not know, sent by a newer server.
     Other = 0xffff,
 }

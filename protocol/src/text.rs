@@ -87,6 +87,7 @@ impl fmt::Display for Reason {
             Self::NoRootRole => "the user `root` does not hold the role `root`",
             Self::RootNeeded => "the user `root` must keep the role `root` while `default` is restricted",
             Self::RemovalTooLarge => "the write needs too much memory or time",
+            Self::TooManyLeases => "too many leases are open",
             Self::Frozen => "the cluster is frozen for a move back to etcd",
             Self::Other => "a reason that this version does not know",
         })

@@ -117,6 +117,8 @@ kinds! {
     ClockJumped = "clock_jumped";
     /// The size limit of the history leaves less than ten minutes of it.
     HistoryShort = "history_short";
+    /// So many sessions and leases are open that new leases are refused, or soon will be.
+    LeaseLimit = "lease_limit";
     /// A node listens beyond loopback, and lets clients write without a login or a certificate.
     OpenToEveryone = "open_to_everyone";
     /// A voter has a higher priority than the leader, and has not got the role yet.
@@ -152,6 +154,7 @@ impl Kind {
                 | ArchiveGap
                 | ClockJumped
                 | HistoryShort
+                | LeaseLimit
                 | OpenToEveryone
                 | PreferredWaits
                 | RateLimited
@@ -207,6 +210,9 @@ impl Kind {
             Kind::NotConnected => "check the network and the peer addresses",
             Kind::Paused => "look for a slow disk, follower or leader, or a snapshot in progress",
             Kind::HistoryShort => "raise history-bytes-max, or add memory or disk space where nodes are short of it",
+            Kind::LeaseLimit => {
+                "`raftkv lease list` shows the leases; close those that are not needed, or let keys share one"
+            }
             Kind::RateLimited => "`raftkv top --slow` shows whose, and `raftkv clients limit` lists the limits",
             Kind::ArchiveStale => "check its archiver; to retire it, restart the nodes without it in `archives`",
             Kind::ArchiveGap => {

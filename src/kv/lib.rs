@@ -66,6 +66,7 @@ mod named_leases;
 mod numbers;
 mod operations;
 mod outcome;
+mod outcome_codec;
 mod program;
 pub mod provisional;
 #[cfg(all(test, not(loom)))]

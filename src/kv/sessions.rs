@@ -86,6 +86,8 @@ pub struct SessionCounts {
     pub open: u64,
     /// The leases among the open sessions.
     pub leases: u64,
+    /// The named leases among those.
+    pub named: u64,
     pub expired: u64,
     /// Retried requests that were answered with their original result.
     pub repeated: u64,
@@ -188,7 +190,23 @@ impl Sessions {
     }
 
     pub fn counts(&self) -> SessionCounts {
-        SessionCounts { open: self.open.len() as u64, leases: self.leases.len() as u64, ..self.counts }
+        SessionCounts {
+            open: self.open.len() as u64,
+            leases: self.leases.len() as u64,
+            named: self.named as u64,
+            ..self.counts
+        }
+    }
+
+    /// The number of sessions and leases that count towards [`limits::SESSIONS_MAX`].
+    pub fn places_taken(&self) -> usize {
+        self.open.len() - self.named
+    }
+
+    /// The number of sessions that the next entry removes, if it has this log time.
+    pub fn expired_at(&self, log_time: LogTime) -> usize {
+        let due = self.due.iter().take_while(|(due, _)| *due < log_time);
+        due.filter_map(|(_, id)| self.session(*id)).filter(|session| session.expiry() < log_time).count()
     }
 
     /// Removes sessions that have been idle for longer than [`limits::SESSION_TTL_MS`]. Called before each entry is applied.
@@ -220,7 +238,7 @@ impl Sessions {
         let is_named = lease.is_some_and(|lease| lease.name != 0);
         let is_full = match is_named {
             true => self.named >= limits::named_leases_max(level),
-            false => self.open.len() - self.named >= limits::SESSIONS_MAX,
+            false => self.places_taken() >= limits::SESSIONS_MAX,
         };
         if is_full {
             return Outcome::SessionsFull;

@@ -8,7 +8,7 @@ use support::bucket::{FakeStore, Mode};
 use crate::harness::load::Load;
 use crate::harness::{Cluster, LONG, Setup, raftkv, releases, text, wait_until};
 use crate::pair::{BUCKET, LOCATION, Pair};
-use crate::snapshots;
+use crate::{forwarding, snapshots};
 
 #[test]
 #[ignore = "needs the last release: `.ci/upgrade` runs it"]
@@ -57,6 +57,22 @@ fn a_member_that_has_stopped_without_the_bucket_returns_by_snapshot_with_the_las
     start(&mut pair, leaver, &releases::last_program());
     pair.wait_until_armed();
     assert_eq!(snapshots::counter(&pair, leaver, "snapshots_installed"), 1);
+}
+
+#[test]
+#[ignore = "needs the last release: `.ci/upgrade` runs it"]
+fn a_write_is_redirected_if_the_follower_or_the_leader_runs_the_last_release_c391() {
+    let mut cluster = Cluster::prepare("upgrade-forwarding", 3, Setup { is_hidden: true, ..Setup::default() });
+    for (node, program) in [releases::last_program().as_str(), raftkv(), raftkv()].into_iter().enumerate() {
+        start(&mut cluster, node, program);
+    }
+    for (leader, follower, is_forwarded) in [(0, 1, false), (1, 0, false), (1, 2, true)] {
+        cluster.retry(LONG, &["member", "lead", &leader.to_string()]);
+        forwarding::wait_for_redirect(&cluster, follower, leader);
+        let output = cluster.cli_at(&cluster.ports.client(follower), &["--timeout=3s", "update", "key", "value"]);
+        assert_eq!(output.status.success(), is_forwarded, "{output:?}");
+        assert_eq!(text(&output.stderr).contains("the leader is at"), !is_forwarded, "{output:?}");
+    }
 }
 
 fn roll(level: u32, mode: &str) {

@@ -176,6 +176,11 @@ impl<'a> Command<'a> {
         encoded.first() == Some(&LARGE_TRANSACTION)
     }
 
+    /// Whether this encoded command is [`Command::OpenLease`].
+    pub fn opens_lease(encoded: &[u8]) -> bool {
+        encoded.first() == Some(&OPEN_LEASE)
+    }
+
     /// Whether this encoded command is [`Command::OfferSession`].
     pub fn asks_for_offer(encoded: &[u8]) -> bool {
         encoded.first() == Some(&OFFER_SESSION)

@@ -11,7 +11,7 @@ use crate::wire::{Fields, bytes_len, put_bytes};
 
 impl Write {
     pub(super) fn encoded_len(&self) -> usize {
-        20 + bytes_len(&self.body)
+        20 + bytes_len(&self.body) + if self.timeout_ms > 0 { 4 } else { 0 }
     }
 
     pub(super) fn encode(&self, out: &mut impl BufMut) {
@@ -19,6 +19,9 @@ impl Write {
         out.put_u64_le(self.sequence.0);
         out.put_u32_le(self.user.0);
         put_bytes(out, &self.body);
+        if self.timeout_ms > 0 {
+            out.put_u32_le(self.timeout_ms);
+        }
     }
 
     pub(super) fn decode(fields: &mut Fields<'_>, keep: impl FnOnce(&[u8]) -> Bytes) -> Result<Self, DecodeError> {
@@ -27,6 +30,7 @@ impl Write {
             sequence: Sequence(fields.u64("sequence")?),
             user: UserId(fields.u32("user")?),
             body: keep(fields.bytes("command")?),
+            timeout_ms: decode_timeout(fields)?,
         })
     }
 }
@@ -36,7 +40,7 @@ impl ForwardResult {
         1 + match self {
             Self::One(StepResult::Number { .. } | StepResult::Mismatch(_)) => 12,
             Self::One(_) => 4,
-            Self::Many(results) => bytes_len(results),
+            Self::Many(results) | Self::Whole(results) => bytes_len(results),
             Self::Stopped | Self::ResultsGone => 0,
             Self::NotExecuted(_) | Self::Unknown(_) => 2,
         }
@@ -62,6 +66,10 @@ impl ForwardResult {
                 out.put_u8(6);
                 out.put_u16_le(*reason as u16);
             }
+            Self::Whole(result) => {
+                out.put_u8(7);
+                put_bytes(out, result);
+            }
         }
     }
 
@@ -73,8 +81,20 @@ impl ForwardResult {
             4 => Self::ResultsGone,
             5 => Self::NotExecuted(Reason::from_wire(fields.u16("reason")?)),
             6 => Self::Unknown(Reason::from_wire(fields.u16("reason")?)),
+            7 => Self::Whole(keep(fields.bytes("result")?)),
             other => return Err(DecodeError::Value { field: "verdict", value: other.into() }),
         })
+    }
+}
+
+/// Only a native client's write has the field.
+fn decode_timeout(fields: &mut Fields<'_>) -> Result<u32, DecodeError> {
+    if fields.rest().is_empty() {
+        return Ok(0);
+    }
+    match fields.u32("timeout")? {
+        0 => Err(DecodeError::Value { field: "timeout", value: 0 }),
+        timeout_ms => Ok(timeout_ms),
     }
 }
 

@@ -92,7 +92,7 @@ impl Status {
 impl Reason {
     /// All reasons except [`Reason::Other`].
     #[doc(hidden)]
-    pub const ALL: [Self; 51] = [
+    pub const ALL: [Self; 52] = [
         Self::None,
         Self::NotLeader,
         Self::NoLeader,
@@ -144,6 +144,7 @@ impl Reason {
         Self::RootNeeded,
         Self::RemovalTooLarge,
         Self::Frozen,
+        Self::TooManyLeases,
     ];
 
     /// Returns the reason with this number, or [`Reason::Other`] if the number is unknown. The status and effect are enough to handle such a reply.

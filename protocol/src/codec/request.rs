@@ -30,6 +30,7 @@ const SCAN_FIXED_BYTES: usize = 8 + VIEW_BYTES;
 const ANY_NODE: u32 = u32::MAX;
 
 const EXPLAIN: u8 = 1;
+const FORWARD: u8 = 2;
 const HAS_VIEW: u8 = 1;
 const KEYS_ONLY: u8 = 2;
 const COUNT_ONLY: u8 = 4;
@@ -67,22 +68,28 @@ impl RequestHeader {
         out.put_u64_le(self.session.0);
         out.put_u64_le(self.sequence.0);
         out.put_u32_le(self.deadline_ms);
-        out.put_u8(if self.explain { EXPLAIN } else { 0 });
+        out.put_u8(if self.explain { EXPLAIN } else { 0 } | if self.forward { FORWARD } else { 0 });
         out.put_u8(self.read_mode as u8);
         out.put_u16_le(0);
     }
 
     fn decode(fields: &mut Fields<'_>) -> Result<Self, DecodeError> {
-        let header = Self {
-            request: RequestId(fields.u64("request id")?),
-            session: SessionId(fields.u64("session id")?),
-            sequence: Sequence(fields.u64("sequence")?),
-            deadline_ms: fields.u32("deadline")?,
-            explain: fields.flags(EXPLAIN, "request flags")? & EXPLAIN != 0,
-            read_mode: ReadMode::from_wire(fields.u8("read mode")?)?,
-        };
+        let request = RequestId(fields.u64("request id")?);
+        let session = SessionId(fields.u64("session id")?);
+        let sequence = Sequence(fields.u64("sequence")?);
+        let deadline_ms = fields.u32("deadline")?;
+        let flags = fields.flags(EXPLAIN | FORWARD, "request flags")?;
+        let read_mode = ReadMode::from_wire(fields.u8("read mode")?)?;
         fields.zeroes(2, "request reserved")?;
-        Ok(header)
+        Ok(Self {
+            request,
+            session,
+            sequence,
+            deadline_ms,
+            explain: flags & EXPLAIN != 0,
+            forward: flags & FORWARD != 0,
+            read_mode,
+        })
     }
 }
 

@@ -300,7 +300,7 @@ fn fates_that_are_not_known_are_refused() {
 #[test]
 fn unknown_flags_and_modes_of_requests_are_refused() {
     let get = encoded(Request::Get { key: b"key" });
-    assert_eq!(damaged(&get, |p| p[28] = 2), decode_error(DecodeError::Reserved("request flags")));
+    assert_eq!(damaged(&get, |p| p[28] = 4), decode_error(DecodeError::Reserved("request flags")));
     assert_eq!(damaged(&get, |p| p[29] = 2), decode_error(DecodeError::Value { field: "read mode", value: 2 }));
     assert_eq!(damaged(&get, |p| p[30] = 1), decode_error(DecodeError::Reserved("request reserved")));
     let scan =

@@ -70,7 +70,7 @@ use raft::safety::short_copy;
 
 use self::formation::stale_disks;
 use self::forming::Forming;
-use self::interface::{ForwardEnd, ForwardId, Requester};
+use self::interface::{ForwardEnd, ForwardId, Requester, Wants};
 use self::local::Local;
 use self::member::Member;
 

@@ -20,6 +20,7 @@ use super::appender::Appender;
 use super::*;
 use crate::limits::VIEW_IDLE_MS;
 
+mod attempts;
 mod capacity;
 mod changes;
 mod chores;
@@ -79,6 +80,7 @@ struct Rig {
     /// The user of the proposed writes.
     user: protocol::UserId,
     credential: Credential,
+    may_forward: bool,
 }
 
 impl Rig {
@@ -147,6 +149,7 @@ impl Rig {
             peaks: BTreeMap::new(),
             user: protocol::UserId::ANONYMOUS,
             credential: Credential::NONE,
+            may_forward: false,
         };
         for from in 0..n as usize {
             let hello = rig.replicas[from].hello();
@@ -280,6 +283,7 @@ impl Rig {
         let mut body = Vec::new();
         command.encode(&mut body);
         let request = Request::Propose {
+            may_forward: self.may_forward,
             user: self.user,
             credential: self.credential,
             reply_to: reply_to(request),

@@ -28,6 +28,8 @@ pub struct Write<'a> {
 pub enum Route {
     /// The write is refused with the leader's id, and the client sends it there.
     Redirect,
+    /// Like `Redirect`, but this node makes one attempt to forward the write, if it can (C-391).
+    Attempt,
     /// This node forwards the write, and waits for a leader until the deadline. Forwarded writes complete in order (C-69).
     Forward,
     /// Like `Forward`, but the response is that of `Redirect`, and comes once this node has applied the write (C-89). Needs history.
@@ -141,7 +143,7 @@ impl Service {
         let sequence = if is_awaited { AWAITED_RENEWAL } else { sequence };
         // A change of the password must not make the leases of open connections and streams expire.
         let credential = if is_renewal { Credential::NONE } else { login.credential_as(user) };
-        let (sent, body) = if credential == Credential::NONE || route == Route::Redirect {
+        let (sent, body) = if credential == Credential::NONE || matches!(route, Route::Redirect | Route::Attempt) {
             let body = self.commands.keep(body);
             (body.clone(), body)
         } else {
@@ -169,11 +171,23 @@ impl Service {
         let body = sent;
         self.batch.bytes += body.len();
         self.batch.requests.push(match route {
-            Route::Redirect => {
-                Request::Propose { reply_to, body, body_checksum, session, sequence, user, credential, deadline }
+            Route::Redirect | Route::Attempt => {
+                // The admin socket gives its rights only on its own node.
+                let may_forward = route == Route::Attempt && user != UserId::LOCAL;
+                Request::Propose {
+                    reply_to,
+                    body,
+                    body_checksum,
+                    session,
+                    sequence,
+                    user,
+                    credential,
+                    deadline,
+                    may_forward,
+                }
             }
             Route::Forward | Route::ForwardAndApply => {
-                let write = forward::Write { user, session, sequence, body };
+                let write = forward::Write { user, session, sequence, body, timeout_ms: 0 };
                 Request::Relay {
                     reply_to,
                     write,

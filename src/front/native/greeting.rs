@@ -3,7 +3,7 @@
 use protocol::format::{Hello, HelloReply, Purpose, Refusal, negotiate};
 use protocol::frame;
 use protocol::reply::Reason;
-use protocol::{ClusterId, Incarnation};
+use protocol::{ClusterId, FEATURE_LEVEL};
 
 use super::{Client, Stage};
 use crate::protocols::{BARRED, Step, Turn};
@@ -28,7 +28,7 @@ pub(super) fn take_hello(client: &mut Client, turn: &mut Turn<'_>) -> Result<(),
 }
 
 fn answer(hello: &Hello, cluster: ClusterId, is_barred: bool) -> Result<Hello, Refusal> {
-    let own = Hello { cluster, incarnation: Incarnation(0), purpose: hello.purpose, ..Hello::client() };
+    let own = Hello { cluster, feature_level: FEATURE_LEVEL, purpose: hello.purpose, ..Hello::client() };
     if is_barred {
         return Err(Refusal::new(Reason::Denied, BARRED));
     }

@@ -170,6 +170,7 @@ pub fn write_body(executed: Executed) -> ReplyBody<'static> {
         (Outcome::Denied, _) => ReplyBody::Message(
             "the user lacks a permission that the request needs (on a key, or admin), or the session belongs to another user",
         ),
+        (Outcome::SessionsFull, _) => ReplyBody::Message("too many sessions or leases are open"),
         (_, Detail::Held(held)) => ReplyBody::Decided(TransactionResult { held, results: None }),
         (_, Detail::Number(number)) => ReplyBody::Number(number),
         (_, Detail::Refused(refused)) => ReplyBody::Refused(refused),
@@ -202,6 +203,13 @@ fn not_executed(out: &mut Vec<u8>, request: RequestId, reason: Reason, leader: O
         Reason::Stopping => "the server is stopping",
         Reason::Version => "this needs a higher feature level: set `cluster-level = auto` where it is `hold`",
         Reason::NoSpace => "the disk, the memory or state-bytes-max allows no more data; keys can still be removed",
+        Reason::TooManyLeases => {
+            why = format!(
+                "the cluster has reached its limit of {} leases and sessions: close leases, or let keys share one",
+                kv::limits::LEASE_PLACES_MAX
+            );
+            &why
+        }
         Reason::Frozen => "the cluster is frozen for a move back to etcd, and accepts no changes",
         Reason::RemovalTooLarge => {
             "not enough memory or time for so many keys at once; remove the range in parts, or split the transaction"

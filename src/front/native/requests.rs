@@ -112,13 +112,16 @@ impl Context<'_> {
 
     #[inline]
     fn start(&mut self, incoming: &Incoming<'_>) -> Result<Option<Answer>, Refusal> {
-        let RequestHeader { request: tag, session, sequence, explain, read_mode, deadline_ms, .. } = incoming.header;
+        let RequestHeader { request: tag, session, sequence, explain, forward, read_mode, deadline_ms } =
+            incoming.header;
         let deadline = self.service.now() + timeout(deadline_ms);
         let call = Call { explain, operation: operation_of(&incoming.request), ..Call::new(tag, deadline) };
         let query = match incoming.request {
             Request::Write(ref command) => {
                 let (body, checksum) = (incoming.command, incoming.command_checksum);
-                let write = Write { body, checksum, session, sequence, route: Route::Redirect };
+                // Only the leader can give a receipt.
+                let route = if forward && !explain { Route::Attempt } else { Route::Redirect };
+                let write = Write { body, checksum, session, sequence, route };
                 return self.service.submit(self.connection, call, command, write, self.reader).map(|()| None);
             }
             _ if session.0 != 0 || sequence.0 != 0 => {

@@ -90,6 +90,7 @@ impl Shape {
             ForwardResult::Many(results) => {
                 self.write(&mut Results::decode(results).expect("forwarded results were validated"), out);
             }
+            ForwardResult::Whole(_) => errors::unknown(Reason::Malformed).write(is_alone, out),
             ForwardResult::Stopped => _ = out.null_array(),
             ForwardResult::ResultsGone => _ = out.error("ERR executed before; the session no longer keeps the result"),
             ForwardResult::NotExecuted(reason) => errors::not_executed(*reason).write(is_alone, out),

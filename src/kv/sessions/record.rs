@@ -6,7 +6,7 @@
 //! | 8 | last use, log time |
 //! | 8 | highest sequence |
 //! | 4 | number of results |
-//! | 40 each | results, by sequence: sequence (8), revision (8), outcome (1), flag (1), position (1), why (1), reserved (4), number (8), revision found (8) |
+//! | 40 each | results, by sequence: sequence (8), and an [`Executed`] |
 //!
 //! The record continues for leases, sessions of logged-in users, and sessions with transaction results (from version 3):
 //!
@@ -22,11 +22,11 @@
 //! the `floor`: single writes at or below that id are refused unless their result is still stored (see `singles.rs`).
 
 use base::pool::{CountedHeap, CowVec};
-use protocol::{Index, LogTime, Sequence, SessionId, UserId};
+use protocol::{LogTime, Sequence, SessionId, UserId};
 
 use super::{Kept, Lease, Session, WINDOW};
-use crate::outcome::{Executed, Outcome, Refusal};
-use crate::{UsersRefusal, digest};
+use crate::digest;
+use crate::outcome::Executed;
 
 const HEAD_BYTES: usize = 28;
 const RESULT_BYTES: usize = 40;
@@ -160,110 +160,19 @@ impl Session {
 impl Kept {
     /// The result's contribution to the state digest. `number` and `found` are combined in one word, because at least one of them is 0.
     pub(super) fn hash(&self) -> u64 {
-        let (code, number, found) = self.outcome();
+        let (code, number, found) = self.executed.outcome.fields();
         digest::hash([self.sequence.0, self.executed.revision.0, u32::from_le_bytes(code).into(), number | found])
     }
 
     fn encode(&self, out: &mut Vec<u8>) {
-        let (code, number, found) = self.outcome();
+        assert!(self.executed.outcome.is_of_operation(), "sessions store only the outcomes of operations");
         out.extend_from_slice(&self.sequence.0.to_le_bytes());
-        out.extend_from_slice(&self.executed.revision.0.to_le_bytes());
-        out.extend_from_slice(&code);
-        out.extend_from_slice(&[0; 4]);
-        out.extend_from_slice(&number.to_le_bytes());
-        out.extend_from_slice(&found.to_le_bytes());
-    }
-
-    /// The encoded outcome: the four code bytes (outcome, flag, position, why), the number, and the revision found.
-    #[inline(always)]
-    fn outcome(&self) -> ([u8; 4], u64, u64) {
-        let refused = |outcome, position, refusal| match refusal {
-            Refusal::OwnerEnded => ([outcome, 0, position, 6], 0, 0),
-            Refusal::OwnsTooMany => ([outcome, 0, position, 7], 0, 0),
-            Refusal::ResultsTooLarge => ([outcome, 0, position, 8], 0, 0),
-            Refusal::Compacted => ([outcome, 0, position, 9], 0, 0),
-            Refusal::FutureRevision => ([outcome, 0, position, 10], 0, 0),
-            Refusal::HistoryOff => ([outcome, 0, position, 11], 0, 0),
-            Refusal::Exists => ([outcome, 0, position, 1], 0, 0),
-            Refusal::NotFound => ([outcome, 0, position, 2], 0, 0),
-            Refusal::Mismatch(found) => ([outcome, 0, position, 3], 0, found.0),
-            Refusal::NotANumber => ([outcome, 0, position, 4], 0, 0),
-            Refusal::Overflow => ([outcome, 0, position, 5], 0, 0),
-        };
-        match self.executed.outcome {
-            Outcome::Created => ([1, 0, 0, 0], 0, 0),
-            Outcome::Updated => ([2, 0, 0, 0], 0, 0),
-            Outcome::Removed => ([3, 0, 0, 0], 0, 0),
-            Outcome::Number { sum, created } => ([4, u8::from(created), 0, 0], sum.cast_unsigned(), 0),
-            Outcome::BatchApplied => ([5, 0, 0, 0], 0, 0),
-            Outcome::Exists => refused(6, 0, Refusal::Exists),
-            Outcome::NotFound => refused(6, 0, Refusal::NotFound),
-            Outcome::Mismatch(found) => refused(6, 0, Refusal::Mismatch(found)),
-            Outcome::NotANumber => refused(6, 0, Refusal::NotANumber),
-            Outcome::Overflow => refused(6, 0, Refusal::Overflow),
-            Outcome::BatchRefused { position, why } => refused(7, position, why),
-            Outcome::Never => ([8, 0, 0, 0], 0, 0),
-            Outcome::TransactionResult { held } => ([9, u8::from(held), 0, 0], 0, 0),
-            Outcome::TransactionRefused { position, why } => {
-                let (code, _, found) = refused(10, 0, why);
-                (code, position.into(), found)
-            }
-            Outcome::Denied => ([11, 0, 0, 0], 0, 0),
-            Outcome::UsersRefused(why) => ([12, 0, 0, why as u8], 0, 0),
-            Outcome::HistoryRefused(why) => refused(13, 0, why),
-            Outcome::SessionOpened
-            | Outcome::SessionOffered
-            | Outcome::LeaseOpened { .. }
-            | Outcome::Ended
-            | Outcome::SessionClosed
-            | Outcome::SessionKept
-            | Outcome::SessionsFull
-            | Outcome::SessionExpired
-            | Outcome::Forgotten => unreachable!("sessions store only the outcomes of operations"),
-        }
+        out.extend_from_slice(&self.executed.encode());
     }
 
     fn decode(bytes: &[u8]) -> Option<Self> {
-        let [outcome, flag, position, why] = bytes[16..20].try_into().ok()?;
-        let found = Index(u64_at(bytes, 32));
-        let refusal = || {
-            Some(match why {
-                1 => Refusal::Exists,
-                2 => Refusal::NotFound,
-                3 => Refusal::Mismatch(found),
-                4 => Refusal::NotANumber,
-                5 => Refusal::Overflow,
-                6 => Refusal::OwnerEnded,
-                7 => Refusal::OwnsTooMany,
-                8 => Refusal::ResultsTooLarge,
-                9 => Refusal::Compacted,
-                10 => Refusal::FutureRevision,
-                11 => Refusal::HistoryOff,
-                _ => return None,
-            })
-        };
-        let outcome = match outcome {
-            1 => Outcome::Created,
-            2 => Outcome::Updated,
-            3 => Outcome::Removed,
-            4 => Outcome::Number { sum: u64_at(bytes, 24).cast_signed(), created: flag != 0 },
-            5 => Outcome::BatchApplied,
-            6 if why <= 5 => refusal()?.into(),
-            7 => Outcome::BatchRefused { position, why: refusal()? },
-            8 => Outcome::Never,
-            9 => Outcome::TransactionResult { held: flag != 0 },
-            10 => Outcome::TransactionRefused { position: u64_at(bytes, 24).try_into().ok()?, why: refusal()? },
-            11 => Outcome::Denied,
-            13 if why >= 9 => Outcome::HistoryRefused(refusal()?),
-            12 => Outcome::UsersRefused(UsersRefusal::ALL.into_iter().find(|refusal| *refusal as u8 == why)?),
-            _ => return None,
-        };
-        let executed = Executed { outcome, revision: Index(u64_at(bytes, 8)) };
-        let kept = Self { sequence: Sequence(u64_at(bytes, 0)), executed };
-        // The encoding is canonical: unused bytes must be zero.
-        let mut again = Vec::with_capacity(RESULT_BYTES);
-        kept.encode(&mut again);
-        (again == bytes).then_some(kept)
+        let executed = Executed::decode(bytes[8..].try_into().ok()?)?;
+        executed.outcome.is_of_operation().then_some(Self { sequence: Sequence(u64_at(bytes, 0)), executed })
     }
 }
 

@@ -76,7 +76,7 @@ fn a_retry_gets_the_original_result_and_executes_nothing() {
     log.entry(SessionId(0), 0, Command::Remove { key: b"sum" });
     assert_eq!(log.entry(session, 3, put), refused);
     assert_eq!(log.store.get(b"sum"), None);
-    assert_eq!(log.store.sessions().counts(), SessionCounts { open: 1, leases: 0, expired: 0, repeated: 3 });
+    assert_eq!(log.store.sessions().counts(), SessionCounts { open: 1, leases: 0, named: 0, expired: 0, repeated: 3 });
 }
 
 #[test]
@@ -124,7 +124,7 @@ fn a_session_expires_at_its_log_time_and_not_before_t93() {
     }
     assert_eq!(log.query(session, 1), Fate::SessionExpired);
     assert_eq!(log.sum(), b"1");
-    assert_eq!(log.store.sessions().counts(), SessionCounts { open: 0, leases: 0, expired: 1, repeated: 0 });
+    assert_eq!(log.store.sessions().counts(), SessionCounts { open: 0, leases: 0, named: 0, expired: 1, repeated: 0 });
 }
 
 #[test]

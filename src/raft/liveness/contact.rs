@@ -9,6 +9,12 @@ use protocol::{NodeId, Term};
 use crate::{Raft, Role};
 
 impl Raft {
+    /// Follower: whether the leader's last message is at most two heartbeat intervals old.
+    pub fn has_recent_contact(&self, now: Time) -> bool {
+        let Role::Follower(follower) = &self.role else { return false };
+        follower.leader.is_some() && now.since(follower.contacted) <= self.settings.tuning.heartbeat.times(2)
+    }
+
     /// Records that bytes of an incomplete AppendEntries have arrived. The follower repeats its last reply at the
     /// interval of the heartbeats that cannot get through, so that the leader keeps its quorum.
     pub fn append_arriving(&mut self, now: Time, from: NodeId, term: Term) {

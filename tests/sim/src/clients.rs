@@ -227,6 +227,13 @@ impl Client {
         unanswered < UNANSWERED_MAX
     }
 
+    /// Whether the connection cannot reach a node that leads. The clients of a run with users write as on the admin
+    /// socket, whose writes are not forwarded, so only the tenants ask for forwarding there.
+    pub fn is_kept_from_leader(&self, connection: ConnectionId) -> bool {
+        let is_of_machine = !Watcher::owns(connection) && !Tenant::owns(connection) && !Historian::owns(connection);
+        self.profile.forwards && !self.profile.users && is_of_machine
+    }
+
     /// Whether this client models the lease renewal thread of a lock holder.
     fn only_keeps_alive(&self) -> bool {
         self.profile.frozen_leaders && self.number == 0
@@ -404,18 +411,18 @@ impl Client {
                     self.sent.remove(&connection);
                     wires.push(Wire::Disconnect { connection });
                 }
-                Action::SendOwn { connection, request, own, deadline_ms } => {
+                Action::SendOwn { connection, request, own, forward, deadline_ms } => {
                     self.send(
                         connection,
                         request,
-                        encode_own(request, self.machine.own_request(own), deadline_ms),
+                        encode_own(request, self.machine.own_request(own), forward, deadline_ms),
                         wires,
                     );
                 }
-                Action::Send { connection, request, token, number, deadline_ms } => {
+                Action::Send { connection, request, token, number, forward, deadline_ms } => {
                     let mut operation = self.operations.remove(&token).expect("it is under way");
                     self.attempt(&mut operation, number, oracle);
-                    let frame = operation.encode(request, number, deadline_ms);
+                    let frame = operation.encode(request, number, forward, deadline_ms);
                     self.send(connection, request, frame.clone(), wires);
                     self.copy(connection, request, &mut operation, frame, oracle, wires);
                     self.copy_late(number, wires);
@@ -542,7 +549,13 @@ impl Client {
             return;
         }
         if let Some((connection, request, session)) = self.machine.close_session() {
-            let header = RequestHeader { request, session: session.id, deadline_ms: 1_000, ..RequestHeader::default() };
+            let header = RequestHeader {
+                request,
+                session: session.id,
+                deadline_ms: 1_000,
+                forward: self.profile.forwards,
+                ..RequestHeader::default()
+            };
             let mut frame = Vec::new();
             Request::Write(Command::CloseSession).encode(&header, &mut frame);
             self.send(connection, request, frame, wires);
@@ -657,7 +670,11 @@ impl Client {
         if let Some(number) = operation.number.filter(|_| is_write && !operation.renumbered && self.profile.copies > 0)
         {
             let request = reply.header.request;
-            self.executed.push_back((number, request, operation.encode(request, Some(number), 1_000)));
+            self.executed.push_back((
+                number,
+                request,
+                operation.encode(request, Some(number), self.profile.forwards, 1_000),
+            ));
             if self.executed.len() > limits::SESSION_WINDOW + 20 {
                 self.executed.pop_front();
             }
@@ -704,7 +721,7 @@ impl Client {
                     self.never.push((
                         indeterminate.number,
                         request,
-                        again.encode(request, Some(indeterminate.number), 1_000),
+                        again.encode(request, Some(indeterminate.number), self.profile.forwards, 1_000),
                     ));
                 }
                 oracle.recorder.not_executed(indeterminate.recorded);
@@ -730,9 +747,14 @@ fn deny(operation: &Operation, oracle: &mut Oracle) {
     }
 }
 
-fn encode_own(request: RequestId, (command, session): (Command<'_>, SessionId), deadline_ms: u32) -> Vec<u8> {
+fn encode_own(
+    request: RequestId,
+    (command, session): (Command<'_>, SessionId),
+    forward: bool,
+    deadline_ms: u32,
+) -> Vec<u8> {
     let mut frame = Vec::new();
-    let header = RequestHeader { request, session, deadline_ms, ..RequestHeader::default() };
+    let header = RequestHeader { request, session, deadline_ms, forward, ..RequestHeader::default() };
     Request::Write(command).encode(&header, &mut frame);
     frame
 }

@@ -70,6 +70,9 @@ struct Args {
     /// time must never gain on true time.
     #[arg(long, conflicts_with_all = ["beyond", "bad_clocks", "deployments", "increments", "slow", "file_copies", "long_entries", "priorities", "pair"])]
     outages: bool,
+    /// Keep native clients from reaching the leader, so that followers forward their writes.
+    #[arg(long, conflicts_with_all = ["beyond", "bad_clocks", "deployments", "increments", "slow", "file_copies", "long_entries", "priorities", "pair", "outages"])]
+    forwards: bool,
     /// Run short seeds of two voters and a witness. The bucket delays and loses requests, is emptied, or ignores the
     /// condition, and an operator replaces and removes it. These faults follow from the seed, so --shrink keeps them.
     #[arg(long, conflicts_with_all = ["beyond", "bad_clocks", "deployments", "increments", "slow", "file_copies", "long_entries", "priorities"])]
@@ -119,6 +122,7 @@ fn main() -> ExitCode {
         _ if args.long_entries => Profile::long_entries,
         _ if args.priorities => Profile::priorities,
         _ if args.outages => Profile::outages,
+        _ if args.forwards => Profile::forwards,
         _ if args.pair => Profile::pair,
         _ if args.slow => Profile::slow,
         _ if args.bad_clocks => Profile::bad_clocks,

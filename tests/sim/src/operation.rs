@@ -99,10 +99,10 @@ impl Operation {
         }
     }
 
-    pub fn encode(&self, request: RequestId, number: Option<Number>, deadline_ms: u32) -> Vec<u8> {
+    pub fn encode(&self, request: RequestId, number: Option<Number>, forward: bool, deadline_ms: u32) -> Vec<u8> {
         let (session, sequence) = number.map(|number| (number.session, number.sequence)).unwrap_or_default();
         let read_mode = ReadMode::Linearizable;
-        let header = RequestHeader { request, session, sequence, deadline_ms, read_mode, ..RequestHeader::default() };
+        let header = RequestHeader { request, session, sequence, deadline_ms, read_mode, forward, explain: false };
         let mut frame = Vec::new();
         let scan = |view, from| {
             Request::Scan(Scan { view, from, to: EXPIRING_PREFIX, limit: PAGE, keys_only: false, count_only: false })

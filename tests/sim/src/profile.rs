@@ -136,6 +136,8 @@ pub struct Profile {
     pub large_requests: bool,
     /// TTLs count outages. All nodes are down for seconds at times, and only the wall clock of node 0 jumps (C-366).
     pub outages: bool,
+    /// Native clients cannot reach the leader of the moment, and write through followers (C-391).
+    pub forwards: bool,
     /// Most operations are increments. All writes use sessions, and clients query the outcome of every indeterminate write.
     pub increments: bool,
     /// A deployer takes the place of the clients, and runs the nodes under etcd's flags.
@@ -257,6 +259,13 @@ impl Profile {
             turmoil: Span::secs(60),
             ..drawn
         }
+    }
+
+    /// A short profile in which native clients reach only followers (C-391).
+    pub fn forwards(seed: u64) -> Self {
+        let drawn = Self::short(seed);
+        let nodes = drawn.nodes.max(3);
+        Self { forwards: true, nodes, founders: nodes, changes: false, ..drawn }
     }
 
     /// A short profile in which removals of ranges take long, while leases are renewed, closed and neglected (C-310).
@@ -483,6 +492,7 @@ impl Profile {
             etcd: false,
             large_requests: false,
             outages: false,
+            forwards: false,
             increments: false,
             deploys: false,
             favoured: 0,

@@ -281,6 +281,8 @@ fn replay(profile: &Profile) -> String {
         (profile.has_slowness(), " --slow"),
         (profile.preferred > 0, " --priorities"),
         (profile.pair, " --pair"),
+        (profile.outages, " --outages"),
+        (profile.forwards, " --forwards"),
         (profile.file_copies, " --file-copies"),
         (profile.slice.0 > 0, " --long-entries"),
         (profile.is_short, " --short"),

@@ -85,7 +85,7 @@ profile! {
     reverts drills file_copies slice frozen_leaders slow_nodes slow_disk link_rate link_delay slow_burst spares_leader leader_dies preferred
     old_disks early_harm beyond drift_ppm bulk_step segment_bytes snapshot_log_bytes value_bytes view_bytes tail_bytes uncommitted_bytes append_bytes
     inflight_messages credits timeout copies abandons sleeper increments founders changes ends users history redis etcd clock_stall read_leases
-    scarce_memory defragments late_renewals ballast deploys favoured large_requests outages pair single_failures
+    scarce_memory defragments late_renewals ballast deploys favoured large_requests outages forwards pair single_failures
 }
 
 impl fmt::Display for Scenario {

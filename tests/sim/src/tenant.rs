@@ -39,6 +39,8 @@ const SETUP: [(&str, UserAction<'static>); 3] = [
 ];
 
 pub struct Tenant {
+    /// Whether writes ask a follower to forward them.
+    forwards: bool,
     random: Random,
     nodes: u32,
     /// The node named by the latest redirect.
@@ -79,6 +81,7 @@ struct Readable {
 impl Tenant {
     pub fn new(profile: &Profile, client: u32) -> Self {
         Self {
+            forwards: profile.forwards,
             random: Random::of(profile.seed, &format!("tenant {client}")),
             nodes: profile.nodes,
             leader: None,
@@ -143,7 +146,13 @@ impl Tenant {
         self.asked.push((request.kind(), if read_mode == ReadMode::Local { 0 } else { oracle.floor() }));
         let mut frame = Vec::new();
         request.encode(
-            &RequestHeader { request: id, deadline_ms: 500, read_mode, ..RequestHeader::default() },
+            &RequestHeader {
+                request: id,
+                deadline_ms: 500,
+                read_mode,
+                forward: self.forwards,
+                ..RequestHeader::default()
+            },
             &mut frame,
         );
         wires.push(Wire::Send { connection: self.connection, frame });

@@ -98,6 +98,13 @@ impl World {
     }
 
     fn client_connect(&mut self, client: u32, connection: ClientConnection, id: u32) {
+        if self.is_out_of_reach(client, connection, id) {
+            // A firewall refuses the connections of even clients, and drops those of odd ones.
+            if client.is_multiple_of(2) {
+                self.queue.after(Span::millis(1), Event::Client(client, ClientEvent::Closed(connection)));
+            }
+            return;
+        }
         let Some(process) = &mut self.nodes[id as usize].process else {
             return self.queue.after(Span::millis(1), Event::Client(client, ClientEvent::Closed(connection)));
         };
@@ -110,9 +117,18 @@ impl World {
 
     fn client_frame(&mut self, client: u32, connection: ClientConnection, frame: Vec<u8>) {
         let Some(&mut ClientWire { node, server, .. }) = self.find_wire(client, connection) else { return };
+        if self.is_out_of_reach(client, connection, node) {
+            self.drop_wire(client, connection);
+            return self.queue.after(Span::millis(1), Event::Client(client, ClientEvent::Closed(connection)));
+        }
         self.process(node).connections.receive(server, frame);
         let delay = Span(self.random.below(20_000));
         self.wake(node, self.queue.now() + delay);
+    }
+
+    fn is_out_of_reach(&self, client: u32, connection: ClientConnection, id: u32) -> bool {
+        let raft = self.nodes[id as usize].process.as_ref().and_then(|process| process.replica.raft());
+        self.clients[client as usize].is_kept_from_leader(connection) && raft.is_some_and(|raft| raft.is_leader())
     }
 
     pub fn send_reply(&mut self, id: u32, outgoing: Outgoing) {

@@ -59,6 +59,16 @@ fn outages_are_counted_and_a_wrong_clock_expires_no_key_early_c366() {
 }
 
 #[test]
+#[cfg(debug_assertions)]
+fn clients_that_reach_only_followers_write_exactly_once_c391() {
+    let forwards = |seed: &u64| {
+        let summary = runs::run(Profile::forwards(*seed)).unwrap_or_else(|failure| panic!("{failure:.2000}"));
+        summary.marks.contains_key("relay: attempt answered")
+    };
+    assert!((0..amount(3, 50)).filter(forwards).count() > 0, "no run has forwarded a native write");
+}
+
+#[test]
 fn a_frozen_leader_costs_no_lease_c44() {
     for seed in 0..amount(2, 100) {
         runs::run(Profile::frozen_leaders(seed)).expect("each keep-alive is answered");
@@ -205,6 +215,11 @@ mod sabotage {
     #[test]
     fn sabotage_of_the_count_of_outages_is_found_c366() {
         assert_found(Bug::OutageByOwnClock, "C-366", (0..100).map(Profile::outages));
+    }
+
+    #[test]
+    fn sabotage_of_forwarded_attempts_is_found_c391() {
+        assert_found(Bug::LostAttemptNotExecuted, "C-23", (0..100).map(Profile::forwards));
     }
 
     #[test]

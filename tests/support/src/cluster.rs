@@ -123,6 +123,7 @@ impl MemoryCluster {
         let mut body = Vec::new();
         command.encode(&mut body);
         let request = Request::Propose {
+            may_forward: false,
             reply_to: ReplyTo { io_loop: NO_IO_LOOP, ..ReplyTo::default() },
             body_checksum: Entry::checksum(&body),
             body: body.into(),

@@ -78,7 +78,7 @@ impl Rig {
         let (mut rig, mut body) = (Rig::with(protocol, unlimited(CREDITS)), Vec::new());
         Command::History(HistoryAction::On).encode(&mut body);
         let (user, session, sequence) = Default::default();
-        apply(&mut rig.store, Write { user, session, sequence, body: body.into() }, LogTime(0));
+        apply(&mut rig.store, Write { user, session, sequence, body: body.into(), timeout_ms: 0 }, LogTime(0));
         rig
     }
 
@@ -235,7 +235,7 @@ fn has_range(write: &Write) -> bool {
 
 fn apply(
     store: &mut Store,
-    Write { user, session, sequence, mut body }: Write,
+    Write { user, session, sequence, mut body, .. }: Write,
     log_time: LogTime,
 ) -> (Executed, Option<Arc<[u8]>>) {
     Credential::take(&mut body);

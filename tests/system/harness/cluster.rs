@@ -34,6 +34,8 @@ pub struct Setup {
     pub env: Vec<(String, String)>,
     /// Extra flags for every node.
     pub flags: Vec<String>,
+    /// The founders advertise client addresses at which nothing listens.
+    pub is_hidden: bool,
 }
 
 impl Setup {
@@ -146,9 +148,14 @@ impl Cluster {
         wait_until(limit, words, || self.log(node).contains(words));
     }
 
+    /// The client address that a founder advertises.
+    pub fn advertised(&self, node: usize) -> String {
+        if self.setup.is_hidden { self.ports.etcd(node) } else { self.ports.client(node) }
+    }
+
     pub fn peers(&self) -> String {
         let list: Vec<_> = (0..self.founders)
-            .map(|node| format!("{node}={}/{}", self.ports.client(node), self.ports.peer(node)))
+            .map(|node| format!("{node}={}/{}", self.advertised(node), self.ports.peer(node)))
             .collect();
         list.join(",")
     }
@@ -163,6 +170,9 @@ impl Cluster {
         command.args(["serve", "--id", &node.to_string(), "--data"]).arg(self.data(node));
         if node < self.founders {
             command.args(["--peers", &self.peers()]);
+            if self.setup.is_hidden {
+                command.args(["--listen-client", &self.ports.client(node)]);
+            }
         } else {
             let join: Vec<_> = (0..self.founders).map(|founder| self.ports.peer(founder)).collect();
             let (client, peer) = (self.ports.client(node), self.ports.peer(node));

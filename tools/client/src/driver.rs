@@ -352,11 +352,11 @@ impl Driver {
             match action {
                 Action::Connect(connection) => self.connect(connection, registry),
                 Action::Disconnect(connection) => self.disconnect(connection),
-                Action::Send { connection, request, token, number, deadline_ms } => {
-                    self.send(connection, request, token, number, deadline_ms);
+                Action::Send { connection, request, token, number, forward, deadline_ms } => {
+                    self.send(connection, request, token, number, forward, deadline_ms);
                 }
-                Action::SendOwn { connection, request, own, deadline_ms } => {
-                    self.send_own(connection, request, own, deadline_ms);
+                Action::SendOwn { connection, request, own, forward, deadline_ms } => {
+                    self.send_own(connection, request, own, forward, deadline_ms);
                 }
                 // `take_reply` handles these completions, because it has the matching reply.
                 Action::Done { end: OperationResult::Answered { .. }, .. } => {}
@@ -380,21 +380,24 @@ impl Driver {
         if link.reported != session.cluster {
             return None;
         }
-        let header = RequestHeader { request, session: session.id, ..RequestHeader::default() };
+        // Nobody would follow a redirect.
+        let header =
+            RequestHeader { request, session: session.id, forward: link.can_forward, ..RequestHeader::default() };
         link.push(request, |out| Request::Write(Command::CloseSession).encode(&header, out));
         Some(link)
     }
 
     /// Queues a request that the state machine makes for its session.
-    fn send_own(&mut self, connection: ConnectionId, request: RequestId, own: Own, deadline_ms: u32) {
+    fn send_own(&mut self, connection: ConnectionId, request: RequestId, own: Own, forward: bool, deadline_ms: u32) {
         let kept = if let Own::KeepAlive(session) = own { Some(session) } else { None };
         let is_admitted = self.admit_or_withhold(connection, request, Scope::Data, kept);
         if !is_admitted {
             return;
         }
         let (command, session) = self.machine.own_request(own);
-        let header = RequestHeader { request, deadline_ms, session, ..RequestHeader::default() };
         let link = self.links.get_mut(&connection.endpoint).expect("what is sent goes to an open connection");
+        let forward = forward && link.can_forward;
+        let header = RequestHeader { request, deadline_ms, session, forward, ..RequestHeader::default() };
         link.push(request, |out| Request::Write(command).encode(&header, out));
     }
 
@@ -405,6 +408,7 @@ impl Driver {
         request: RequestId,
         token: Token,
         number: Option<Number>,
+        forward: bool,
         deadline_ms: u32,
     ) {
         let scope = self.operations[&token].scope;
@@ -419,7 +423,8 @@ impl Driver {
         let Operation { read_mode, explain, .. } = *operation;
         let deadline_ms = deadline_for_node(&incoming.request, deadline_ms);
         let (session, sequence) = number.map(|number| (number.session, number.sequence)).unwrap_or_default();
-        let header = RequestHeader { request, session, sequence, deadline_ms, read_mode, explain };
+        let forward = forward && link.can_forward;
+        let header = RequestHeader { request, session, sequence, deadline_ms, read_mode, explain, forward };
         link.push(request, |out| incoming.request.encode(&header, out));
     }
 

@@ -7,6 +7,7 @@ mod cancellation;
 mod contract;
 mod denials;
 mod endpoints;
+mod forwarding;
 mod numbering;
 mod operation;
 mod silence;
@@ -51,6 +52,8 @@ pub struct Machine {
     alarm: Time,
     /// The time since which no endpoint has been reachable.
     unreachable_since: Option<Time>,
+    /// Until this time, writes ask to be forwarded.
+    forwards_until: Time,
     /// The connections whose probes the driver has not taken yet, at most one for each endpoint.
     probes: Vec<ConnectionId>,
     random: u64,
@@ -94,6 +97,7 @@ impl Machine {
             last_read: None,
             alarm: Time(u64::MAX),
             unreachable_since: None,
+            forwards_until: Time(0),
             probes: Vec::new(),
             random: settings.seed | 1,
             actions: VecDeque::new(),
@@ -489,6 +493,9 @@ impl Machine {
                 // The leader may be reachable again. Reconnect in the background, without waiting for it.
                 self.connect(now, named);
             }
+            if self.may_go_through_follower(&operation) {
+                return self.go_through_follower(now, operation, from);
+            }
             if self.endpoints.preferred() == from {
                 self.endpoints.prefer_another(now);
             }
@@ -754,12 +761,16 @@ impl Machine {
             self.unnumbered.iter_mut().for_each(|waiting| waiting.forget_redirect_to(target));
         }
         operation.begin_attempt(now, connection);
+        let forward = now < self.forwards_until && operation.only.is_none();
+        operation.asks_to_forward = forward;
         self.alarm = self.alarm.min(operation.attempt_deadline(now, self.settings.read_attempt_timeout));
         let left_ms = operation.deadline.0.saturating_sub(now.0) / 1_000_000;
         let deadline_ms = u32::try_from(left_ms).unwrap_or(u32::MAX).max(1);
         self.actions.push_back(match operation.origin {
-            Origin::Caller(token) => Action::Send { connection, request, token, number: operation.number, deadline_ms },
-            Origin::Own(own) => Action::SendOwn { connection, request, own, deadline_ms },
+            Origin::Caller(token) => {
+                Action::Send { connection, request, token, number: operation.number, forward, deadline_ms }
+            }
+            Origin::Own(own) => Action::SendOwn { connection, request, own, forward, deadline_ms },
         });
         self.sent.insert(request, operation);
     }
@@ -772,6 +783,7 @@ fn is_transient(reason: Reason) -> bool {
         Reason::NoSpace
             | Reason::RemovalTooLarge
             | Reason::Frozen
+            | Reason::TooManyLeases
             | Reason::CannotLead
             | Reason::CannotChange
             | Reason::Outrun

@@ -58,13 +58,14 @@ prop_compose! {
 }
 
 prop_compose! {
-    pub(super) fn request_header()(request: u64, session: u64, sequence: u64, deadline_ms: u32, explain: bool, local: bool) -> RequestHeader {
+    pub(super) fn request_header()(request: u64, session: u64, sequence: u64, deadline_ms: u32, explain: bool, forward: bool, local: bool) -> RequestHeader {
         RequestHeader {
             request: RequestId(request),
             session: SessionId(session),
             sequence: Sequence(sequence),
             deadline_ms,
             explain,
+            forward,
             read_mode: if local { ReadMode::Local } else { ReadMode::Linearizable },
         }
     }

@@ -94,10 +94,11 @@ fn message(kind: Kind) -> BoxedStrategy<Message> {
             .boxed(),
         Kind::TimeoutNow => Just(Message::TimeoutNow).boxed(),
         Kind::Watched => Just(Message::Watched).boxed(),
-        Kind::Forward => (any::<(u64, u32, u64, u64)>(), value())
-            .prop_map(|((number, user, session, sequence), body)| {
+        Kind::Forward => (any::<(u64, u32, u64, u64, Option<u32>)>(), value())
+            .prop_map(|((number, user, session, sequence, timeout_ms), body)| {
                 let (user, session, sequence) = (UserId(user), SessionId(session), Sequence(sequence));
-                Message::Forward { number, write: Write { user, session, sequence, body: body.into() } }
+                let timeout_ms = timeout_ms.unwrap_or(0);
+                Message::Forward { number, write: Write { user, session, sequence, body: body.into(), timeout_ms } }
             })
             .boxed(),
         Kind::ForwardReply => (any::<u64>(), result())
@@ -116,6 +117,7 @@ fn result() -> impl Strategy<Value = ForwardResult> {
         ForwardResult::One(StepResult::Number { sum: -1, created: true }),
         ForwardResult::One(StepResult::Mismatch(Index(0))),
         ForwardResult::Many(vec![3, 0, 0, 0, 6, 0, 0, 0].into()),
+        ForwardResult::Whole(vec![2; 41].into()),
         ForwardResult::Stopped,
         ForwardResult::ResultsGone,
         ForwardResult::NotExecuted(Reason::NotLeader),

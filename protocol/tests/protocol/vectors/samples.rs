@@ -72,6 +72,7 @@ pub(super) fn requests() -> Vec<Described> {
         sequence: Sequence(0x2122_2324_2526_2728),
         deadline_ms: 0x3132_3334,
         explain: true,
+        forward: false,
         read_mode: ReadMode::Local,
     };
     let view = ViewId { boot: 0xb007, revision: Index(42), serial: 3 };
@@ -478,6 +479,18 @@ pub(super) fn peer_messages() -> Vec<Described> {
                 write: Write {
                     user: UserId(2),
                     body: vec![7, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0].into(),
+                    ..Write::default()
+                },
+            }),
+        ),
+        (
+            "forward_native",
+            "Write 7, of a native client that waits for 5 s more: offer a session.",
+            message(Message::Forward {
+                number: 7,
+                write: Write {
+                    body: vec![16, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0].into(),
+                    timeout_ms: 5_000,
                     ..Write::default()
                 },
             }),

@@ -33,6 +33,8 @@ pub enum Request {
         credential: Credential,
         /// When the client stops waiting; never [`Time::NEVER`].
         deadline: Time,
+        /// A follower forwards the write if it can, instead of naming the leader (C-391).
+        may_forward: bool,
     },
     /// A write that this node forwards to the leader (C-69). Forwarded writes are executed and answered in arrival
     /// order.

@@ -23,5 +23,5 @@ pub use outputs::{
 };
 pub use recent_changes::RecentChanges;
 pub use requester::{ConnectionId, ReplyTo};
-pub(super) use requester::{ForwardEnd, ForwardId, Requester};
+pub(super) use requester::{ForwardEnd, ForwardId, Requester, Wants};
 pub use settings::{ClockRecord, Recovered, Seen, Settings, SnapshotFile};

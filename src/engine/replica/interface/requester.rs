@@ -41,8 +41,18 @@ pub(in crate::replica) struct ForwardId {
     pub term: Term,
     /// The forwarding node's number for the write.
     pub number: u64,
-    /// The forwarding node takes the result from the write's committed entry (C-89).
-    pub waits_for_apply: bool,
+    pub wants: Wants,
+}
+
+/// The form in which a forwarding node wants the result of an executed write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::replica) enum Wants {
+    /// The results of the steps, without a revision.
+    Steps,
+    /// Only the new commit index, because the node takes the result from the write's entry (C-89).
+    Commit,
+    /// Everything that a native client gets (C-391).
+    Whole,
 }
 
 /// The end of a forwarded write.
@@ -69,9 +79,10 @@ impl Requester {
         self.forward_id().is_some_and(|id| id.term != term)
     }
 
+    /// The form of the result. A client of this node gets the whole.
     #[inline]
-    pub fn waits_for_apply(self) -> bool {
-        self.forward_id().is_some_and(|id| id.waits_for_apply)
+    pub fn wants(self) -> Wants {
+        self.forward_id().map_or(Wants::Whole, |id| id.wants)
     }
 
     /// Whether both writes came over one connection. A node's forwarded writes of one term count as one connection,

@@ -91,6 +91,7 @@ impl Member {
         local.watches.announce(&mut local.effects, &local.formation);
         self.writes.answer_forwarded(now, &mut local.effects, &mut self.raft, &local.formation, &mut local.relay);
         local.relay.complete(now, || Route::current(&self.raft, &local.formation), &mut local.effects);
+        local.relay.advance_attempts(now, &self.raft, &local.formation, &mut local.effects);
     }
 
     /// Frees memory, returns credits and publishes the read lease, all of which `apply` and `maintain` can change.

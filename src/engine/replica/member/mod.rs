@@ -34,6 +34,7 @@ use super::local::Local;
 use super::membership::{Members, change_members};
 use super::queue::QueuedWrite;
 use super::reads::{Reader, Reads, Views};
+use super::relay::Route;
 use super::snapshots::{LastCopy, Snapshots};
 use super::writes::{Forward, Writes};
 use super::{Change, Completion, NotChanged, NotTaken, Request, Requester, SnapshotFile, SpaceLimits, readiness};
@@ -147,9 +148,22 @@ impl Member {
 
     pub fn request(&mut self, now: Time, request: Request, local: &mut Local) {
         match request {
-            Request::Propose { reply_to, body, body_checksum, session, sequence, user, credential, deadline } => {
+            Request::Propose {
+                reply_to,
+                body,
+                body_checksum,
+                session,
+                sequence,
+                user,
+                credential,
+                deadline,
+                may_forward,
+            } => {
                 let proposal = Proposal { kind: EntryKind::Command, session, sequence, user, body, body_checksum };
                 let write = QueuedWrite { reply_to: Requester::Client(reply_to), proposal, credential, deadline };
+                if may_forward && self.can_forward(now, local) {
+                    return local.relay.attempt(write);
+                }
                 self.writes.submit(now, write, &mut checks!(self, local), &mut local.effects);
             }
             Request::Read { io_loop, token, deadline, is_for_watches } if local.formation.serves_clients() => {
@@ -237,10 +251,18 @@ impl Member {
                 let mut checks = checks!(self, local);
                 self.writes.take_forwarded(now, forward, &mut checks, budgets, &local.published, &mut local.effects);
             }
-            Message::ForwardReply { number, verdict } => local.relay.record_result(now, from, number, verdict),
+            Message::ForwardReply { number, verdict } => {
+                local.relay.record_result(now, from, number, verdict, &mut local.effects)
+            }
             Message::TimeoutNow if local.is_stopping => {}
             _ => self.raft.step(now, raft::Input::Message(envelope)),
         }
+    }
+
+    /// Whether this node forwards a native client's write now. A leader that has fallen silent may have failed, and the
+    /// outcome of a write that is sent there would stay unknown (C-391).
+    fn can_forward(&self, now: Time, local: &Local) -> bool {
+        self.raft.has_recent_contact(now) && Route::of_attempts(&self.raft, &local.formation).is_some()
     }
 
     /// Runs the timers that are due, after all other input of the batch.

@@ -120,16 +120,14 @@ packed!(Deadlines, 2, |deadlines| [deadlines.keys, deadlines.mean.0], |[keys, me
 packed!(ChangeCounts, 3, |counts| [counts.written, counts.removed, counts.expired], |[written, removed, expired]| {
     ChangeCounts { written, removed, expired }
 });
-packed!(SessionCounts, 4, |counts| [counts.open, counts.leases, counts.expired, counts.repeated], |[
+packed!(SessionCounts, 5, |counts| [counts.open, counts.leases, counts.named, counts.expired, counts.repeated], |[
     open,
     leases,
+    named,
     expired,
     repeated,
-]| SessionCounts {
-    open,
-    leases,
-    expired,
-    repeated
+]| {
+    SessionCounts { open, leases, named, expired, repeated }
 });
 packed!(
     StoreMemory,
@@ -189,7 +187,7 @@ mod tests {
         assert_kept(&CAPACITIES);
         assert_kept(&[None, Some(NodeId(0)), Some(NodeId(u32::MAX))]);
         assert_kept(&[None, Some(Index(1))]);
-        assert_kept(&[SessionCounts { open: 1, leases: 2, expired: 3, repeated: 4 }]);
+        assert_kept(&[SessionCounts { open: 1, leases: 2, named: 5, expired: 3, repeated: 4 }]);
         assert_kept(&[ChangeCounts { written: 1, removed: 2, expired: 3 }]);
         assert_kept(&[StoreMemory { keys: 1, overhead: 2, history: 3, held: 4, reserve: 5, unused: 6 }]);
         assert_kept(&[MemoryCounts { delayed_writes: 1, defragmentations: 2, sheds: 3 }]);

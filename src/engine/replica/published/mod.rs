@@ -677,6 +677,7 @@ impl Published {
         }
         if self.role() == Role::Leader {
             findings.extend(self.history.findings(self.log_time(now)));
+            findings.extend(lease_limit_finding(self.sessions()));
         }
         findings.extend(self.memory.findings());
         findings.extend(self.archive.findings(now));
@@ -756,6 +757,18 @@ impl Published {
         // A panic under this lock cannot leave the value half written, because it is replaced in one assignment.
         self.names.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
     }
+}
+
+/// Warns once sessions and leases take four fifths of the places at which leases are refused (C-392).
+fn lease_limit_finding(SessionCounts { open, leases, named, .. }: SessionCounts) -> Option<Finding> {
+    let limit = kv::limits::LEASE_PLACES_MAX as u64;
+    let sessions = open.saturating_sub(leases);
+    let leases = leases.saturating_sub(named);
+    if sessions + leases < limit * 4 / 5 {
+        return None;
+    }
+    let text = format!("{leases} leases and {sessions} sessions are open; new leases are refused at {limit} together");
+    Some(Finding::new(Kind::LeaseLimit, text))
 }
 
 #[cfg(test)]

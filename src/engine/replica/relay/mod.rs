@@ -9,9 +9,13 @@
 //! From feature level 6 on, a write without a session carries a *tag* in its entry. The node finds out what became of
 //! such a write by applying the log, even if the leader never answers (C-89).
 //!
+//! A native client that cannot reach the leader has its writes forwarded too, but as single [`attempts`].
+//!
 //! Invariant: the window of each queue follows from the current bound of the queues.
 
+mod attempts;
 mod queue;
+mod whole_result;
 
 use std::sync::Arc;
 
@@ -19,7 +23,7 @@ use base::time::{Span, Time};
 use bytes::Bytes;
 use kv::Executed;
 use protocol::command::Command;
-use protocol::forward::{ForwardResult, Write};
+use protocol::forward::{ForwardResult, NATIVE_FORWARDING_LEVEL, Write};
 use protocol::history::HISTORY_LEVEL;
 use protocol::message::{Envelope, Message};
 use protocol::{EntryHeader, EntryKind, Index, NodeId, SessionId, Term};
@@ -28,8 +32,9 @@ use raft::{Proposal, Raft};
 use super::appender::Appender;
 use super::formation::Formation;
 use super::queue::QueuedWrite;
-use super::{Credential, Effects, ForwardEnd, ForwardId, Requester, WriteResult};
-use crate::limits::{FORWARDED_BYTES_MAX, WRITE_MS};
+use super::{Credential, Effects, ForwardEnd, ForwardId, Requester, Wants, WriteResult};
+use crate::limits::{FORWARDED_BYTES_MAX, REQUEST_DEADLINE_MS_MAX, WRITE_MS};
+use attempts::Attempts;
 use queue::{Queue, WAITS_FOR_APPLY};
 
 pub use queue::{Relayed, Route};
@@ -39,8 +44,9 @@ pub struct Relay {
     /// The writes, and the renewals of leases. A queue completes in order, and the leader delays renewals in order to
     /// batch them.
     queues: [Queue; Relay::QUEUES],
+    attempts: Attempts,
 
-    /// Clients are paused while the queues hold at least this many bytes.
+    /// Clients are paused while the queues and the attempts hold at least this many bytes.
     bytes_max: usize,
 }
 
@@ -49,7 +55,7 @@ impl Relay {
 
     pub fn new(random: u64, bytes_max: usize) -> Relay {
         let queues = [random, random ^ 1 << 63].map(|random| Queue::new(random, Relay::window_bytes(bytes_max)));
-        Relay { queues, bytes_max }
+        Relay { queues, attempts: Attempts::new(random), bytes_max }
     }
 
     /// Lowers the bound of the queues to `bytes_max`, if it is higher.
@@ -69,7 +75,37 @@ impl Relay {
         self.queues[usize::from(Command::keeps_leases(&relayed.write.body))].push(relayed);
     }
 
-    pub fn record_result(&mut self, now: Time, from: NodeId, number: u64, result: ForwardResult) {
+    /// Takes a native client's write, for which [`Route::of_attempts`] has a leader.
+    pub fn attempt(&mut self, write: QueuedWrite) {
+        self.attempts.push(write);
+    }
+
+    /// Sends the attempts, and answers those that can wait no longer.
+    #[inline]
+    pub fn advance_attempts(&mut self, now: Time, raft: &Raft, formation: &Formation, effects: &mut Effects) {
+        if !self.attempts.is_empty() {
+            // The attempts share the connection's buffer with the queues' windows.
+            let window_bytes = Relay::window_bytes(self.bytes_max) / 2;
+            self.attempts.advance(now, Route::of_attempts(raft, formation), window_bytes, formation, effects);
+        }
+    }
+
+    pub fn record_result(
+        &mut self,
+        now: Time,
+        from: NodeId,
+        number: u64,
+        result: ForwardResult,
+        effects: &mut Effects,
+    ) {
+        if Attempts::has_number(number) {
+            self.attempts.record_result(from, number, result, effects);
+        } else {
+            self.record_queued_result(now, from, number, result);
+        }
+    }
+
+    pub fn record_queued_result(&mut self, now: Time, from: NodeId, number: u64, result: ForwardResult) {
         for queue in &mut self.queues {
             let number = number.wrapping_sub(queue.term_offset());
             if queue.has(number) {
@@ -87,12 +123,14 @@ impl Relay {
     }
 
     pub fn disconnected(&mut self, node: NodeId) {
+        self.attempts.connection_ended(node);
         for queue in &mut self.queues {
             queue.disconnected(node);
         }
     }
 
     pub fn connected(&mut self, node: NodeId) {
+        self.attempts.connection_ended(node);
         for queue in &mut self.queues {
             queue.connected(node);
         }
@@ -104,11 +142,11 @@ impl Relay {
     }
 
     pub fn is_full(&self) -> bool {
-        self.queues.iter().map(Queue::bytes).sum::<usize>() >= self.bytes_max
+        self.queues.iter().map(Queue::bytes).sum::<usize>() + self.attempts.bytes() >= self.bytes_max
     }
 
     pub fn next_deadline(&self) -> Time {
-        self.queues[0].next_deadline().min(self.queues[1].next_deadline())
+        self.queues[0].next_deadline().min(self.queues[1].next_deadline()).min(self.attempts.next_deadline())
     }
 
     /// Sends the writes of a queue to the leader. If that is this node, it returns the next write to submit instead.
@@ -170,6 +208,7 @@ impl Relay {
     pub fn assert_invariants(&self) {
         let window_bytes = Relay::window_bytes(self.bytes_max);
         assert!(self.queues.iter().all(|queue| queue.window_bytes == window_bytes), "a window follows its bound");
+        self.attempts.assert_invariants();
     }
 }
 
@@ -182,13 +221,18 @@ pub fn relayed_write(
     credential: Credential,
     body_checksum: u32,
 ) -> QueuedWrite {
-    let Write { user, session, sequence, body } = write;
+    let Write { user, session, sequence, body, timeout_ms } = write;
     let waits_for_apply = session == SessionId(0) && sequence.0 & WAITS_FOR_APPLY != 0;
+    let (wants, timeout_ms) = match u64::from(timeout_ms) {
+        0 if waits_for_apply => (Wants::Commit, WRITE_MS),
+        0 => (Wants::Steps, WRITE_MS),
+        timeout_ms => (Wants::Whole, timeout_ms.min(REQUEST_DEADLINE_MS_MAX)),
+    };
     QueuedWrite {
-        reply_to: Requester::Relay(ForwardId { node: from, term, number, waits_for_apply }),
+        reply_to: Requester::Relay(ForwardId { node: from, term, number, wants }),
         proposal: Proposal { kind: EntryKind::Command, session, sequence, user, body, body_checksum },
         credential,
-        deadline: now + Span::millis(WRITE_MS),
+        deadline: now + Span::millis(timeout_ms),
     }
 }
 
@@ -197,7 +241,8 @@ pub fn relayed_write(
 pub fn forward_result_of(end: ForwardEnd) -> Option<ForwardResult> {
     let has_entry = matches!(end.result, WriteResult::Done(_, Index(1..)));
     match end.results {
-        _ if has_entry && end.id.waits_for_apply => None,
+        _ if has_entry && end.id.wants == Wants::Commit => None,
+        results if end.id.wants == Wants::Whole => Some(whole_result::encode(end.result, results.as_deref())),
         Some(results) => Some(ForwardResult::Many(Bytes::from_owner(results))),
         None => Some(forwarded(end.result)),
     }
@@ -208,7 +253,7 @@ fn forwarded(result: WriteResult) -> ForwardResult {
         WriteResult::Done(outcome, revision) => Executed { outcome, revision }.result(),
         WriteResult::NotExecuted { reason, .. } => ForwardResult::NotExecuted(reason),
         WriteResult::Unknown { reason } => ForwardResult::Unknown(reason),
-        WriteResult::Fate(..) => unreachable!("queries are not relayed"),
+        WriteResult::Fate(..) => unreachable!("only native clients query an outcome"),
     }
 }
 
@@ -218,6 +263,13 @@ impl Route {
         let leader = raft.leader().filter(|_| formation.serves_clients())?;
         let is_reachable = leader == formation.id() || formation.has_member(leader);
         is_reachable.then(|| Route { leader, term: raft.term() })
+    }
+
+    /// The other node that leads, if it is connected and takes the writes of native clients.
+    pub fn of_attempts(raft: &Raft, formation: &Formation) -> Option<Route> {
+        let route = Route::current(raft, formation)?;
+        let level = formation.announced_level(route.leader)?;
+        (level >= NATIVE_FORWARDING_LEVEL).then_some(route)
     }
 }
 
@@ -246,7 +298,7 @@ mod tests {
             None,
         );
         assert!(send(&mut relay, Time(0), 2).is_some());
-        relay.record_result(Time(0), leader, first, ForwardResult::NotExecuted(Reason::NotLeader));
+        relay.record_queued_result(Time(0), leader, first, ForwardResult::NotExecuted(Reason::NotLeader));
         assert_eq!(send(&mut relay, Time(0) + Span::secs(1), 2), None);
     }
 }

@@ -21,7 +21,7 @@ use raft::Raft;
 use super::{InFlight, LeaseRenewals, RenewalRequest, merge_answered};
 use crate::limits;
 use crate::replica::reads::{Reader, Reads};
-use crate::replica::{Effects, WriteResult};
+use crate::replica::{Effects, Wants, WriteResult};
 
 /// etcd's clients are told a TTL in seconds, and take 0 for a lease that has expired.
 const SHORTEST_TTL_MS: u64 = 1_000;
@@ -135,7 +135,7 @@ impl LeaseRenewals {
                 let result = match assurance {
                     Some(Assurance::WholeTtl) => WriteResult::Done(Outcome::SessionKept, store.applied()),
                     // The reply of the native protocol has no TTL, so only the entry can answer.
-                    _ if asker.forward_id().is_none() => continue,
+                    _ if asker.wants() == Wants::Whole => continue,
                     Some(Assurance::Gone) => WriteResult::Done(Outcome::SessionExpired, store.applied()),
                     Some(Assurance::Milliseconds(ms @ SHORTEST_TTL_MS..)) => {
                         WriteResult::Done(Outcome::Number { sum: ms.cast_signed(), created: false }, store.applied())

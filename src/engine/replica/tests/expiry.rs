@@ -89,6 +89,7 @@ fn a_named_lease_is_renewed_only_by_clients_that_may_write_its_keys_c87() {
             let mut body = Vec::new();
             command.encode(&mut body);
             let request = Request::Propose {
+                may_forward: false,
                 user: UserId::ANONYMOUS,
                 credential: Credential::NONE,
                 reply_to: reply_to(4),

@@ -84,6 +84,7 @@ impl Rig {
         self.replicas[0].step(
             self.now,
             Input::Request(Request::Propose {
+                may_forward: false,
                 reply_to,
                 body,
                 body_checksum,

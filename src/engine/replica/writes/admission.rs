@@ -3,6 +3,7 @@
 use base::limits::memory::request_bytes_within;
 use base::limits::{STORED_VALUE_BYTES_MAX, large_command_bytes};
 use base::time::Time;
+use kv::limits::LEASE_PLACES_MAX;
 use kv::memory_policy::Fit;
 use protocol::EntryId;
 use protocol::command::{Command, level_of};
@@ -63,6 +64,9 @@ impl Checks<'_> {
         self.check_login(write, password_change)?;
         let level = level_of(&proposal.body);
         self.check_session_offer(now, proposal, level)?;
+        if level > 0 && Command::opens_lease(&proposal.body) {
+            self.check_lease_places(now)?;
+        }
         if level == LARGE_LEVEL {
             self.check_large(proposal)?;
         }
@@ -125,6 +129,24 @@ impl Checks<'_> {
             return Err(session_offers::choose(now, &self.appender));
         }
         Ok(())
+    }
+
+    /// Refuses a lease that would take one of the places that are kept for sessions (C-392).
+    #[cold]
+    fn check_lease_places(&self, now: Time) -> Result<(), Diversion> {
+        let Appender { raft, store, .. } = &self.appender;
+        let sessions = store.sessions();
+        // Any entry that is not applied may open a lease.
+        let unapplied = (raft.last().index.0 - store.applied().0) as usize;
+        let Some(log_time) = raft.log_time(now) else { return Ok(()) };
+        if sessions.places_taken() + unapplied < LEASE_PLACES_MAX {
+            return Ok(());
+        }
+        divert_if(self.appender.is_new_leader(), Diversion::Block)?;
+        // Only an entry removes expired sessions, and an idle cluster logs none.
+        let taken = sessions.places_taken() - sessions.expired_at(log_time);
+        divert_if(taken >= LEASE_PLACES_MAX, refusal(Reason::TooManyLeases))?;
+        divert_if(taken + unapplied >= LEASE_PLACES_MAX, Diversion::Block)
     }
 
     /// Refuses a large transaction whose level is held (C-260), or that a member cannot carry (C-262).

@@ -16,7 +16,7 @@ use crate::limits::{FORWARD_RESULT_BYTES_MAX, FORWARDED_BYTES_MAX};
 use crate::replica::formation::Formation;
 use crate::replica::memory::Memory;
 use crate::replica::relay::{Relay, Route, forward_result_of, relayed_write};
-use crate::replica::{Credential, Effects, ForwardId, Published};
+use crate::replica::{Credential, Effects, ForwardId, Published, Wants};
 
 /// A write that the node `from` has forwarded in `term`, with that node's number for it.
 pub struct Forward {
@@ -52,13 +52,13 @@ impl Writes {
             {
                 Reason::Overload
             }
-            Ok(command) if may_be_forwarded(&command) => {
+            Ok(command) if may_be_forwarded(&command, write.timeout_ms > 0) => {
                 let body_checksum = Entry::checksum(&write.body);
                 let reads_values = reads_values(&command);
                 // Leases would expire meanwhile, and a trim frees the memory that its node waits for (C-95).
                 let is_urgent = matches!(command, Command::KeepLeases(_) | Command::History(HistoryAction::Trim(_)));
                 let write = relayed_write(now, (from, term), number, write, credential, body_checksum);
-                let returns_values = reads_values && !write.reply_to.waits_for_apply();
+                let returns_values = reads_values && write.reply_to.wants() != Wants::Commit;
                 let follows_another = !is_urgent && self.result_shares.has_waiting(from);
                 if returns_values || follows_another {
                     self.result_shares.push(from, write, returns_values);
@@ -114,7 +114,7 @@ impl Writes {
             effects.more |= self.result_shares.has_waiting(node);
             match forward_result_of(end) {
                 None => effects.more |= raft.announce_commit(node),
-                Some(result) if node == formation.id() => relay.record_result(now, node, number, result),
+                Some(result) if node == formation.id() => relay.record_queued_result(now, node, number, result),
                 Some(verdict) if formation.is_connected(node) => {
                     let reply = Message::ForwardReply { number, verdict };
                     effects.messages.push(formation.envelope(node, reply).into());
@@ -147,10 +147,11 @@ impl Writes {
     }
 }
 
-/// Whether the command may be forwarded.
-fn may_be_forwarded(command: &Command<'_>) -> bool {
+/// Whether the command may be forwarded. Some have a result that only a native client can be given.
+fn may_be_forwarded(command: &Command<'_>, is_native: bool) -> bool {
     use Command::*;
     command.operation().is_some()
+        || is_native && matches!(command, OfferSession | KeepAlive | QueryOutcome { .. } | OpenLease { .. })
         || matches!(
             command,
             Batch(_) | Transaction(_) | Program(_) | DatedProgram(_) | History(_) | OpenSession | CloseSession

@@ -535,6 +535,7 @@ impl World {
                 let (body_checksum, user) = (Entry::checksum(&body), UserId::ANONYMOUS);
                 let (session, sequence, credential) = Default::default();
                 Request::Propose {
+                    may_forward: false,
                     reply_to,
                     body: body.into(),
                     body_checksum,

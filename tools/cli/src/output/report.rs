@@ -271,6 +271,7 @@ fn hint(error: &Error) -> String {
             "`raftkv status` shows which nodes are up; a leader needs a majority; try again"
         }
         (_, Reason::OwnerEnded) => "`raftkv lease open` opens a new lease",
+        (_, Reason::TooManyLeases) => "`raftkv lease list` shows the leases, and `raftkv lease close` closes one",
         (_, Reason::OwnsTooMany) => "a lease can have at most 1,024 keys: open another lease",
         (_, Reason::CannotLead) => "`raftkv status` shows each node's state and the current leader",
         (_, Reason::UnknownKind | Reason::Unsupported) => {

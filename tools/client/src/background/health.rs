@@ -89,6 +89,9 @@ impl Health {
 fn is_outage(error: &Error) -> bool {
     // A frozen cluster answers the checks, so a client that writes would otherwise differ from one that does not.
     let is_of_request = error.status == Status::ViewExpired
-        || matches!(error.reason, Reason::SessionExpired | Reason::WrongCluster | Reason::Frozen);
+        || matches!(
+            error.reason,
+            Reason::SessionExpired | Reason::WrongCluster | Reason::Frozen | Reason::TooManyLeases
+        );
     matches!(error.cause, Cause::Denied | Cause::Incompatible) || error.is_transient() && !is_of_request
 }

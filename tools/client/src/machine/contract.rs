@@ -128,6 +128,8 @@ pub enum Action {
         token: Token,
         /// The write's session and sequence number, or `None` to send it without a session.
         number: Option<Number>,
+        /// Whether a write asks a follower to forward it, because the leader is out of reach.
+        forward: bool,
         /// Deadline for the server, in milliseconds; never 0.
         deadline_ms: u32,
     },
@@ -139,6 +141,8 @@ pub enum Action {
         request: RequestId,
         /// The request to send.
         own: Own,
+        /// As for [`Action::Send`].
+        forward: bool,
         /// Deadline for the server, in milliseconds; never 0.
         deadline_ms: u32,
     },

@@ -276,6 +276,23 @@ impl Endpoints {
         matches!(self.link(endpoint), Link::Down(until) if until <= now)
     }
 
+    /// Returns the endpoints that the caller has given and that may be dialled now.
+    pub(super) fn given_and_closed(&self, now: Time) -> Vec<EndpointId> {
+        let is_closed = |endpoint| self.link(endpoint) == Link::Idle || self.may_redial(now, endpoint);
+        (0..self.all.len()).map(id).filter(|endpoint| self.of(*endpoint).is_given && is_closed(*endpoint)).collect()
+    }
+
+    /// Moves the preference to the next endpoint that has an open connection and answers, if there is one.
+    pub(super) fn prefer_next_open(&mut self) {
+        let count = self.all.len();
+        let mut after = (1..=count).map(|step| id((self.preferred.0 as usize + step) % count));
+        let next = after.find(|endpoint| self.link(*endpoint) == Link::Open && !self.of(*endpoint).is_silent());
+        if let Some(next) = next {
+            self.preferred = next;
+            self.followed = None;
+        }
+    }
+
     /// Prefers another endpoint if the preferred endpoint has not connected within [`HEAD_START`]. The pending connection may still open.
     pub(super) fn expire(&mut self, now: Time) {
         if self.followed.is_some_and(|followed| followed.until <= now) {

@@ -45,6 +45,8 @@ pub(super) struct Operation {
     /// One bit for each endpoint that has had an attempt, and whether the latest attempt is its first.
     pub(super) asked: u64,
     pub(super) is_first_at_endpoint: bool,
+    /// Whether the latest attempt has asked to be forwarded.
+    pub(super) asks_to_forward: bool,
     pub(super) pace: Pace,
     /// The number of redirects and refusals so far, which determines the backoff.
     pub(super) refusals: u32,
@@ -78,6 +80,7 @@ impl Operation {
             at_non_leaders: 0,
             asked: 0,
             is_first_at_endpoint: false,
+            asks_to_forward: false,
             pace: if matches!(origin, Origin::Own(_)) { Pace::Timed } else { Pace::Usual },
             refusals: 0,
             uncertain: false,

@@ -2,6 +2,7 @@
 
 mod auto_traits;
 mod fetch;
+mod forwarding;
 #[cfg(feature = "json")]
 mod json;
 mod logging;
