@@ -62,10 +62,10 @@ fn a_forwarded_write_has_the_rights_of_its_user_c391() {
     let client = |access| Client::with_access(settings(cluster.ports.client(follower)), access).expect("a client");
     let mut anybody = client(Access::default());
     for (user, rights, prefix) in [("admin", Rights::ALL, ""), ("app", Rights::WRITE, "app/")] {
-        anybody.add_user(user, Some(b"password")).expect("the user is new");
-        anybody.grant(user, rights, prefix.as_bytes()).expect("the user exists");
+        anybody.admin().add_user(user, Some(b"password")).expect("the user is new");
+        anybody.admin().grant(user, rights, prefix.as_bytes()).expect("the user exists");
     }
-    anybody.revoke("default", Rights::ALL, b"").expect("there is another administrator");
+    anybody.admin().revoke("default", Rights::ALL, b"").expect("there is another administrator");
 
     let mut app = client(Access::default().with_login("app", b"password"));
     app.update(b"app/key", b"").expect("it is permitted");

@@ -265,7 +265,7 @@ impl Profile {
     pub fn forwards(seed: u64) -> Self {
         let drawn = Self::short(seed);
         let nodes = drawn.nodes.max(3);
-        Self { forwards: true, nodes, founders: nodes, changes: false, ..drawn }
+        Self { forwards: true, nodes, founders: nodes, changes: false, duplicates: 0, ..drawn }
     }
 
     /// A short profile in which removals of ranges take long, while leases are renewed, closed and neglected (C-310).

@@ -1,7 +1,8 @@
 //! Lets the leader check that a write's login is still valid (C-62).
 //!
 //! A node checks a login against its own users, which may be out of date, and an entry names only the user. So the
-//! write carries a [`Credential`] to the leader, which checks it against the current users.
+//! write carries a [`Credential`] to the leader, which checks it against the current users. A client in
+//! whose certificate the node finds no user is anonymous, and that too may be out of date.
 
 use bytes::{Buf, Bytes};
 use kv::Users;
@@ -26,6 +27,11 @@ impl Credential {
     /// The user must still have this password. Its hash has a random salt, so equal checksums are a matter of chance.
     pub fn of(password: &PasswordHash) -> Credential {
         Credential(crc32c::crc32c(password.as_bytes()).max(2))
+    }
+
+    /// For an anonymous write: the users must still be these, because later ones may have the client's user (C-391).
+    pub fn of_users(users: &Users) -> Credential {
+        Credential(crc32c::crc32c(&users.revision().0.to_le_bytes()).max(2))
     }
 
     pub fn is_valid(self, user: UserId, users: &Users) -> bool {

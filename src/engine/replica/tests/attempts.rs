@@ -120,6 +120,18 @@ fn the_leader_checks_the_password_of_a_forwarded_write_c391() {
 }
 
 #[test]
+fn a_client_is_not_denied_because_its_follower_lacks_its_user_c391() {
+    let mut rig = forwarding();
+    let outdated = Credential::of_users(rig.replicas[1].store().users());
+    rig.command(0, 1, &Command::ChangeUsers(UserChange { name: "app", action: UserAction::Add(None) }));
+    rig.credential = outdated;
+    let try_again = WriteResult::NotExecuted { reason: Reason::Overload, leader: None };
+    assert_eq!(result(&rig.command(1, 1, &UPDATE)), try_again);
+    rig.credential = Credential::of_users(rig.replicas[0].store().users());
+    assert!(matches!(result(&rig.command(1, 1, &UPDATE)), WriteResult::Done(Outcome::Created, _)));
+}
+
+#[test]
 fn a_malformed_result_means_an_unknown_outcome_c391() {
     let bad_steps = [&[0; 9][..], &[0; 8], &[9, 1], &[0; 22], &[1, 0xff]].concat();
     for verdict in

@@ -5,10 +5,10 @@ use base::limits::{STORED_VALUE_BYTES_MAX, large_command_bytes};
 use base::time::Time;
 use kv::limits::LEASE_PLACES_MAX;
 use kv::memory_policy::Fit;
-use protocol::EntryId;
 use protocol::command::{Command, level_of};
 use protocol::reply::Reason;
 use protocol::transaction::LARGE_LEVEL;
+use protocol::{EntryId, UserId};
 use raft::{Proposal, ProposeError};
 
 use super::{QueuedWrite, access, session_offers};
@@ -58,6 +58,7 @@ impl Checks<'_> {
         divert_if(Command::keeps_leases(&proposal.body), Diversion::Renew)?;
         divert_if(self.memory.must_delay(write, self.appender.raft), Diversion::Delay)?;
         divert_if(Command::is_dated(&proposal.body), Diversion::ConvertTimes)?;
+        self.check_anonymous(write)?;
         self.check_permissions(proposal)?;
         divert_if(self.appender.states.awaits_successor(self.appender.raft), Diversion::Block)?;
         self.check_capacity(now, proposal)?;
@@ -94,6 +95,17 @@ impl Checks<'_> {
         divert_if(!self.appender.passes_read_only(proposal), refusal(Reason::Frozen))
     }
 
+    /// Refuses a write for now if its node has found it anonymous by other users than the leader's (C-391).
+    #[inline]
+    fn check_anonymous(&self, write: &QueuedWrite) -> Result<(), Diversion> {
+        let names_users = write.credential != Credential::NONE && write.proposal.user == UserId::ANONYMOUS;
+        if !names_users || !self.appender.raft.is_leader() {
+            return Ok(());
+        }
+        divert_if(self.appender.is_new_leader(), Diversion::Block)?;
+        divert_if(write.credential != Credential::of_users(self.appender.store.users()), refusal(Reason::Overload))
+    }
+
     #[inline]
     fn check_permissions(&self, proposal: &Proposal) -> Result<(), Diversion> {
         match access::screen(proposal, &self.appender) {
@@ -115,7 +127,8 @@ impl Checks<'_> {
 
     #[inline]
     fn check_login(&self, write: &QueuedWrite, password_change: Option<EntryId>) -> Result<(), Diversion> {
-        if write.credential == Credential::NONE || !self.appender.raft.is_leader() {
+        let has_login = write.credential != Credential::NONE && write.proposal.user != UserId::ANONYMOUS;
+        if !has_login || !self.appender.raft.is_leader() {
             return Ok(());
         }
         divert_if(!access::knows_passwords(password_change, &self.appender), Diversion::Block)?;

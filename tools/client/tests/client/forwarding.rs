@@ -2,7 +2,7 @@
 
 use protocol::RequestId;
 use protocol::reply::{Reason, Status};
-use raftkv_client::machine::{Action, ConnectionId, Input, Kind, Settings};
+use raftkv_client::internal::machine::{Action, ConnectionId, Input, Kind, Settings};
 
 use crate::rig::{MS, Rig, Sent, answered, connect, send};
 
