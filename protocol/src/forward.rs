@@ -26,6 +26,13 @@ pub struct Write {
     pub timeout_ms: u32,
 }
 
+impl Write {
+    /// Whether the write is a native client's.
+    pub fn is_native(&self) -> bool {
+        self.timeout_ms > 0
+    }
+}
+
 /// The result of a forwarded write.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ForwardResult {

@@ -131,6 +131,8 @@ kinds! {
     TimeoutNow = 0xc8, "TIMEOUT_NOW";
     /// [`crate::message::Message::InstallSnapshot`].
     InstallSnapshot = 0xc9, "INSTALL_SNAPSHOT";
+    /// [`crate::message::Message::Forward`], with the write of a native client.
+    ForwardNative = 0xca, "FORWARD_NATIVE";
     /// [`crate::message::Message::Format`].
     Format = 0xd0, "FORMAT";
     /// [`crate::message::Message::Watched`].

@@ -251,6 +251,7 @@ impl Message {
             Self::TimeoutNow => Kind::TimeoutNow,
             Self::Format(_) => Kind::Format,
             Self::Watched => Kind::Watched,
+            Self::Forward { write, .. } if write.is_native() => Kind::ForwardNative,
             Self::Forward { .. } => Kind::Forward,
             Self::ForwardReply { .. } => Kind::ForwardReply,
         }

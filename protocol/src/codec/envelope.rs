@@ -201,7 +201,9 @@ impl Message {
             Kind::InstallSnapshot => Self::InstallSnapshot(SnapshotOffer::decode(term, fields)?),
             Kind::TimeoutNow => Self::TimeoutNow,
             Kind::Watched => Self::Watched,
-            Kind::Forward => Self::Forward { number: fields.u64("number")?, write: Write::decode(fields, keep)? },
+            Kind::Forward | Kind::ForwardNative => {
+                Self::Forward { number: fields.u64("number")?, write: Write::decode(kind, fields, keep)? }
+            }
             Kind::ForwardReply => {
                 Self::ForwardReply { number: fields.u64("number")?, verdict: ForwardResult::decode(fields, keep)? }
             }

@@ -1,17 +1,18 @@
-//! Encoding of FORWARD and FORWARD_REPLY payloads, except for their first field, the number that identifies the write.
+//! Encoding of FORWARD, FORWARD_NATIVE and FORWARD_REPLY payloads, except for their first field, the number that identifies the write.
 
 use bytes::{BufMut, Bytes};
 
 use crate::error::DecodeError;
 use crate::forward::{ForwardResult, Write};
 use crate::ids::{Sequence, SessionId, UserId};
+use crate::kind::Kind;
 use crate::reply::Reason;
 use crate::transaction::{Results, StepResult};
 use crate::wire::{Fields, bytes_len, put_bytes};
 
 impl Write {
     pub(super) fn encoded_len(&self) -> usize {
-        20 + bytes_len(&self.body) + if self.timeout_ms > 0 { 4 } else { 0 }
+        20 + bytes_len(&self.body) + if self.is_native() { 4 } else { 0 }
     }
 
     pub(super) fn encode(&self, out: &mut impl BufMut) {
@@ -19,18 +20,22 @@ impl Write {
         out.put_u64_le(self.sequence.0);
         out.put_u32_le(self.user.0);
         put_bytes(out, &self.body);
-        if self.timeout_ms > 0 {
+        if self.is_native() {
             out.put_u32_le(self.timeout_ms);
         }
     }
 
-    pub(super) fn decode(fields: &mut Fields<'_>, keep: impl FnOnce(&[u8]) -> Bytes) -> Result<Self, DecodeError> {
+    pub(super) fn decode(
+        kind: Kind,
+        fields: &mut Fields<'_>,
+        keep: impl FnOnce(&[u8]) -> Bytes,
+    ) -> Result<Self, DecodeError> {
         Ok(Self {
             session: SessionId(fields.u64("session")?),
             sequence: Sequence(fields.u64("sequence")?),
             user: UserId(fields.u32("user")?),
             body: keep(fields.bytes("command")?),
-            timeout_ms: decode_timeout(fields)?,
+            timeout_ms: if kind == Kind::ForwardNative { decode_timeout(fields)? } else { 0 },
         })
     }
 }
@@ -87,11 +92,7 @@ impl ForwardResult {
     }
 }
 
-/// Only a native client's write has the field.
 fn decode_timeout(fields: &mut Fields<'_>) -> Result<u32, DecodeError> {
-    if fields.rest().is_empty() {
-        return Ok(0);
-    }
     match fields.u32("timeout")? {
         0 => Err(DecodeError::Value { field: "timeout", value: 0 }),
         timeout_ms => Ok(timeout_ms),

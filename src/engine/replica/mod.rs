@@ -280,7 +280,9 @@ impl Replica {
         self.local.witness.heard(now, from);
         match kind {
             protocol::Kind::AppendEntries => member.raft_mut().append_arriving(now, from, term),
-            protocol::Kind::Forward => member.raft_mut().forward_arriving(now, from, term),
+            protocol::Kind::Forward | protocol::Kind::ForwardNative => {
+                member.raft_mut().forward_arriving(now, from, term)
+            }
             _ => {}
         }
     }

@@ -334,6 +334,10 @@ impl Client {
             return historian.set_open(connection, true, wires);
         }
         self.open.insert(connection);
+        // A write without a session is forwarded exactly once only if the network duplicates nothing, as TCP promises.
+        if self.profile.duplicates == 0 {
+            self.machine.node_forwards(connection);
+        }
         self.machine.step(now, Input::Connected(connection));
         self.act(now, None, oracle, wires);
     }
@@ -400,8 +404,6 @@ impl Client {
         if let Some(singles) = &mut self.singles {
             self.machine.expect_single_write(singles.next());
         }
-        // A write without a session is forwarded exactly once only if the network duplicates nothing, as TCP promises.
-        let may_forward = self.profile.duplicates == 0;
         while let Some(action) = self.machine.next_action() {
             match action {
                 Action::Connect(connection) => {
@@ -417,14 +419,14 @@ impl Client {
                     self.send(
                         connection,
                         request,
-                        encode_own(request, self.machine.own_request(own), forward && may_forward, deadline_ms),
+                        encode_own(request, self.machine.own_request(own), forward, deadline_ms),
                         wires,
                     );
                 }
                 Action::Send { connection, request, token, number, forward, deadline_ms } => {
                     let mut operation = self.operations.remove(&token).expect("it is under way");
                     self.attempt(&mut operation, number, oracle);
-                    let frame = operation.encode(request, number, forward && may_forward, deadline_ms);
+                    let frame = operation.encode(request, number, forward, deadline_ms);
                     self.send(connection, request, frame.clone(), wires);
                     self.copy(connection, request, &mut operation, frame, oracle, wires);
                     self.copy_late(number, wires);

@@ -396,7 +396,6 @@ impl Driver {
         }
         let (command, session) = self.machine.own_request(own);
         let link = self.links.get_mut(&connection.endpoint).expect("what is sent goes to an open connection");
-        let forward = forward && link.can_forward;
         let header = RequestHeader { request, deadline_ms, session, forward, ..RequestHeader::default() };
         link.push(request, |out| Request::Write(command).encode(&header, out));
     }
@@ -423,7 +422,6 @@ impl Driver {
         let Operation { read_mode, explain, .. } = *operation;
         let deadline_ms = deadline_for_node(&incoming.request, deadline_ms);
         let (session, sequence) = number.map(|number| (number.session, number.sequence)).unwrap_or_default();
-        let forward = forward && link.can_forward;
         let header = RequestHeader { request, session, sequence, deadline_ms, read_mode, explain, forward };
         link.push(request, |out| incoming.request.encode(&header, out));
     }
@@ -447,6 +445,9 @@ impl Driver {
                 Ok(Arrived::Welcome(cluster)) => {
                     self.learn_cluster(endpoint, cluster);
                     self.reachability.connected(self.machine.address(endpoint));
+                    if link.can_forward {
+                        self.machine.node_forwards(connection);
+                    }
                     // The operations that have waited for this connection are sent on it now.
                     self.links.insert(endpoint, link);
                     self.machine.step(now, Input::Connected(connection));

@@ -170,6 +170,7 @@ impl Sample<'static> {
             | Kind::TimeoutNow
             | Kind::Watched
             | Kind::Forward
+            | Kind::ForwardNative
             | Kind::ForwardReply
             | Kind::Format => envelope(kind).prop_map(Self::Envelope).boxed(),
             Kind::SnapshotFetch | Kind::SnapshotChunk | Kind::SnapshotGone => {

@@ -94,10 +94,10 @@ fn message(kind: Kind) -> BoxedStrategy<Message> {
             .boxed(),
         Kind::TimeoutNow => Just(Message::TimeoutNow).boxed(),
         Kind::Watched => Just(Message::Watched).boxed(),
-        Kind::Forward => (any::<(u64, u32, u64, u64, Option<u32>)>(), value())
-            .prop_map(|((number, user, session, sequence, timeout_ms), body)| {
+        Kind::Forward | Kind::ForwardNative => (any::<(u64, u32, u64, u64)>(), 1..=u32::MAX, value())
+            .prop_map(move |((number, user, session, sequence), timeout_ms, body)| {
                 let (user, session, sequence) = (UserId(user), SessionId(session), Sequence(sequence));
-                let timeout_ms = timeout_ms.unwrap_or(0);
+                let timeout_ms = if kind == Kind::ForwardNative { timeout_ms } else { 0 };
                 Message::Forward { number, write: Write { user, session, sequence, body: body.into(), timeout_ms } }
             })
             .boxed(),

@@ -52,7 +52,7 @@ impl Writes {
             {
                 Reason::Overload
             }
-            Ok(command) if may_be_forwarded(&command, write.timeout_ms > 0) => {
+            Ok(command) if may_be_forwarded(&command, write.is_native()) => {
                 let body_checksum = Entry::checksum(&write.body);
                 let reads_values = reads_values(&command);
                 // Leases would expire meanwhile, and a trim frees the memory that its node waits for (C-95).

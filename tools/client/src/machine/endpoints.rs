@@ -44,6 +44,8 @@ struct Endpoint {
     /// The last time that the endpoint denied access or redirected to another node. For an endpoint that has never connected, a failed
     /// connection attempt also counts.
     useless: Option<Time>,
+    /// Whether the node at the newest connection forwards writes.
+    can_forward: bool,
     silence: Silence,
 }
 
@@ -80,6 +82,7 @@ impl Endpoint {
             was_open: false,
             denied: None,
             useless: None,
+            can_forward: false,
             silence: Silence::default(),
         }
     }
@@ -183,6 +186,7 @@ impl Endpoints {
         let at = self.of_mut(endpoint);
         at.life += 1;
         at.link = Link::Connecting(now);
+        at.can_forward = false;
         at.silence.restart();
         if endpoint == self.preferred && self.all.len() > 1 {
             self.followed.get_or_insert(Followed { by: endpoint, until: now.plus(HEAD_START) });
@@ -274,6 +278,14 @@ impl Endpoints {
     /// Whether an endpoint that could not be reached may be tried again.
     pub(super) fn may_redial(&self, now: Time, endpoint: EndpointId) -> bool {
         matches!(self.link(endpoint), Link::Down(until) if until <= now)
+    }
+
+    pub(super) fn can_forward(&self, endpoint: EndpointId) -> bool {
+        self.of(endpoint).can_forward
+    }
+
+    pub(super) fn note_forwarding(&mut self, endpoint: EndpointId) {
+        self.of_mut(endpoint).can_forward = true;
     }
 
     /// Returns the endpoints that the caller has given and that may be dialled now.

@@ -1,4 +1,4 @@
-//! Writing through a follower while the leader is out of reach (C-391).
+//! Writing through a follower while the leader is out of reach.
 //!
 //! A redirect that cannot be followed makes the writes of the next second ask to be forwarded. The first write after that
 //! is redirected again. It either finds that the client has connected to the leader meanwhile, or begins another second.
@@ -6,20 +6,27 @@
 use protocol::reply::Reason;
 
 use super::Machine;
-use super::contract::{EndpointId, Span, Time};
+use super::contract::{ConnectionId, EndpointId, Span, Time};
 use super::operation::Operation;
 
 /// How long writes ask to be forwarded. Each such period costs one redirect.
 const FORWARDING: Span = Span(1_000_000_000);
 
 impl Machine {
-    /// Whether an operation whose redirect cannot be followed should ask to be forwarded. If it has asked already, the
-    /// node cannot forward it. A leader that has denied this client access is not out of reach.
-    pub(super) fn may_go_through_follower(&self, operation: &Operation) -> bool {
-        let Some(leader) = operation.leader else { return false };
-        operation.reason == Reason::NotLeader
-            && !operation.asks_to_forward
-            && !self.endpoints.has_denied(leader, Time(0))
+    /// Records that the node at a connection forwards writes. Call this before [`Input::Connected`](super::Input).
+    pub fn node_forwards(&mut self, connection: ConnectionId) {
+        if self.endpoints.is_current(connection) {
+            self.endpoints.note_forwarding(connection.endpoint);
+        }
+    }
+
+    /// Whether an operation should ask to be forwarded, after a redirect from `from` that cannot be followed.
+    pub(super) fn may_go_through_follower(&self, operation: &Operation, from: EndpointId) -> bool {
+        let Some(leader) = operation.leader.filter(|_| operation.reason == Reason::NotLeader) else { return false };
+        // A node that redirects although it was asked to forward has no leader that takes such writes.
+        let may_forward = self.endpoints.can_forward(from) && !operation.asks_to_forward;
+        // A leader that denies this client access is not out of reach.
+        may_forward && !self.endpoints.has_denied(leader, Time(0))
     }
 
     /// Sends the operation again at once, after the follower at `from` has redirected it.

@@ -1,5 +1,7 @@
 //! Writes go through a follower while the leader is out of reach.
 
+use std::collections::VecDeque;
+
 use protocol::RequestId;
 use protocol::reply::{Reason, Status};
 use raftkv_client::internal::machine::{Action, ConnectionId, Input, Kind, Settings};
@@ -12,6 +14,11 @@ fn asks_to_forward(actions: &[Action]) -> bool {
     matches!(actions, [.., Action::Send { forward: true, .. }])
 }
 
+fn open(rig: &mut Rig, connection: ConnectionId) -> Vec<Action> {
+    rig.machine.node_forwards(connection);
+    rig.step(Input::Connected(connection))
+}
+
 fn succeed(rig: &mut Rig, actions: &[Action]) -> Sent {
     let sent = send(&actions[actions.len() - 1..]);
     assert!(answered(&rig.reply(sent, Status::Ok, Reason::None)));
@@ -22,7 +29,8 @@ fn succeed(rig: &mut Rig, actions: &[Action]) -> Sent {
 /// leader that hangs.
 fn behind_one_address() -> (Rig, Vec<Action>, ConnectionId) {
     let mut rig = Rig::with(|settings| Settings { endpoints: vec!["balancer:1".to_owned()], ..settings });
-    let first = rig.sent(Kind::Write);
+    let balancer = connect(&rig.submit(1, Kind::Write));
+    let first = send(&open(&mut rig, balancer));
     let hanging = connect(&rig.redirect(first, LEADER));
     let second = rig.wait();
     assert!(!asks_to_forward(&second), "the redirect is the first choice");
@@ -47,7 +55,7 @@ fn one_redirect_serves_the_writes_of_a_second_and_then_finds_the_leader_again_c3
     assert!(asks_to_forward(&actions), "no write waits for the leader again: {actions:?}");
     assert_eq!(succeed(&mut rig, &actions).connection, follower);
     let leader = connect(&actions[..1]);
-    rig.step(Input::Connected(leader));
+    open(&mut rig, leader);
 
     rig.now.0 += 1_000 * MS;
     let sent = send(&rig.submit(4, Kind::Write));
@@ -65,4 +73,28 @@ fn a_follower_that_cannot_forward_is_asked_again_only_after_a_pause_c391() {
         assert!(attempts < 5);
         actions = rig.redirect(send(&actions), LEADER);
     }
+}
+
+#[test]
+fn a_leader_that_is_among_the_endpoints_under_another_address_is_found_c391() {
+    let mut rig = Rig::new();
+    let mut actions = VecDeque::from(rig.submit(1, Kind::Write));
+    let mut executed_at = Vec::new();
+    while executed_at.len() < 4 {
+        let action = actions.pop_front().expect("no write waits");
+        actions.extend(match action {
+            Action::Connect(connection) if connection.endpoint.0 < 3 => open(&mut rig, connection),
+            Action::Connect(connection) => rig.close(connection, RequestId(0)),
+            Action::Send { connection, forward, .. } if forward || connection.endpoint.0 == 2 => {
+                executed_at.push((connection.endpoint.0, forward));
+                rig.reply(send(&[action]), Status::Ok, Reason::None)
+            }
+            Action::Send { .. } => rig.redirect(send(&[action]), LEADER),
+            _ => {
+                rig.now.0 += 1_000 * MS;
+                rig.submit(1, Kind::Write)
+            }
+        });
+    }
+    assert_eq!(executed_at, [(0, true), (1, true), (2, true), (2, false)]);
 }
