@@ -1,5 +1,6 @@
 //! The reports of the key browser. They show the state of the answering node, which may lag.
 
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde::Serialize;
 
 use crate::Text;
@@ -70,6 +71,61 @@ pub struct ObjectText {
     pub value_bytes: usize,
     /// For a Secret: the lines with its data, which the others hide.
     pub revealed: Option<Box<ObjectText>>,
+}
+
+/// The form in which a value is read. The other forms than the stored one are the two of an [`ObjectText`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ValueForm {
+    Stored,
+    Object,
+    Revealed,
+}
+
+impl ValueForm {
+    pub(crate) const ALL: [ValueForm; 3] = [ValueForm::Stored, ValueForm::Object, ValueForm::Revealed];
+
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            ValueForm::Stored => "stored",
+            ValueForm::Object => "object",
+            ValueForm::Revealed => "revealed",
+        }
+    }
+}
+
+/// Consecutive bytes of one version of a value. They are empty only after its end.
+#[derive(Clone, Debug, Serialize)]
+pub struct ValuePart {
+    /// A part may end inside a character, so it is never sent as text.
+    b64: String,
+}
+
+impl ValuePart {
+    pub fn new(bytes: &[u8]) -> ValuePart {
+        ValuePart { b64: BASE64_STANDARD.encode(bytes) }
+    }
+}
+
+/// One page of the keys that one revision has changed. It has no values, and may be empty although it is not the last.
+#[derive(Clone, Debug, Default, Serialize)]
+pub struct ChangePage {
+    pub keys: Vec<ChangedKey>,
+    /// The `skip` of the next page, unless this is the last page.
+    pub next: Option<u64>,
+}
+
+#[derive(Clone, Debug, Serialize)]
+pub struct ChangedKey {
+    pub key: Text,
+    pub change: Change,
+}
+
+#[derive(Clone, Copy, Debug, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Change {
+    Created,
+    Changed,
+    Removed,
 }
 
 /// One page of the revisions that have changed a prefix, newest first. It may be empty although it is not the last.

@@ -30,7 +30,10 @@ pub use control::{ClientId, Limit, NodeOrdered, Order, Ordered, Selection, Subje
 pub use doctor::{DoctorFacts, Machine, PeerDistance, Unsupported};
 pub use freeze::{Freeze, FreezeStep, FrozenLeader, NodeFreeze};
 pub use json::{FromJson, ToJson};
-pub use keys::{Folder, KeyDetails, KeyEntry, KeyPage, ObjectText, Revision, RevisionList, Version};
+pub use keys::{
+    Change, ChangePage, ChangedKey, Folder, KeyDetails, KeyEntry, KeyPage, ObjectText, Revision, RevisionList,
+    ValueForm, ValuePart, Version,
+};
 pub use leases::{Contender, Lease, LeasePage, Lock, Locks};
 pub use memory::{MemoryMeter, memory_limit};
 pub use outages::{Outage, judge_outages};

@@ -6,7 +6,7 @@ use std::str::FromStr;
 
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, percent_encode};
 
-use crate::{FreezeStep, Limit, Order, Selection, Subject, WitnessPlace, WitnessStep};
+use crate::{FreezeStep, Limit, Order, Selection, Subject, ValueForm, WitnessPlace, WitnessStep};
 
 /// A request for one report. Each variant names the type of its report.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,6 +43,10 @@ pub enum Query {
     Keys { prefix: Vec<u8>, from: Vec<u8> },
     /// [`KeyDetails`](crate::KeyDetails), with the versions from `revision` back, or from the newest if that is 0.
     Key { key: Vec<u8>, revision: u64 },
+    /// [`ValuePart`](crate::ValuePart) from `offset` on, of the version of `key` that `revision` has written.
+    Value { key: Vec<u8>, revision: u64, form: ValueForm, offset: u64 },
+    /// [`ChangePage`](crate::ChangePage), with the keys of `prefix`. The first `skip` changes of `revision` are left out.
+    Changes { prefix: Vec<u8>, revision: u64, skip: u32 },
     /// [`RevisionList`](crate::RevisionList) from `revision` back, or from the newest if that is 0.
     Revisions { prefix: Vec<u8>, revision: u64, only_removals: bool },
     /// [`NodeDetails`](crate::NodeDetails). Nodes send this and the following queries to each other, to build a report about the cluster.
@@ -96,6 +100,11 @@ impl Parameters<'_> {
     fn freeze_step(&self) -> Result<FreezeStep, String> {
         let step = FreezeStep::ALL.into_iter().find(|step| Some(step.name()) == self.find("do"));
         step.ok_or_else(|| "there is no such step".to_owned())
+    }
+
+    fn value_form(&self) -> Result<ValueForm, String> {
+        let form = ValueForm::ALL.into_iter().find(|form| Some(form.name()) == self.find("form"));
+        form.ok_or_else(|| "`form` must be stored, object or revealed".to_owned())
     }
 
     fn required<T: FromStr>(&self, name: &str) -> Result<T, String> {
@@ -230,6 +239,17 @@ impl FromStr for Query {
             "usage" => Query::Usage { prefix: given.bytes("prefix"), depth: given.number("depth", 1)? },
             "keys" => Query::Keys { prefix: given.bytes("prefix"), from: given.bytes("from") },
             "key" => Query::Key { key: given.bytes("key"), revision: given.number("revision", 0)? },
+            "value" => Query::Value {
+                key: given.bytes("key"),
+                revision: given.required("revision")?,
+                form: given.value_form()?,
+                offset: given.number("offset", 0)?,
+            },
+            "changes" => Query::Changes {
+                prefix: given.bytes("prefix"),
+                revision: given.required("revision")?,
+                skip: given.parsed("skip")?.unwrap_or(0),
+            },
             "revisions" => Query::Revisions {
                 prefix: given.bytes("prefix"),
                 revision: given.number("revision", 0)?,
@@ -251,7 +271,7 @@ impl FromStr for Query {
             "node/holders" => Query::NodeHolders,
             "node/clock" => Query::NodeClock,
             _ => {
-                let known = "overview, clients, top, slow, leases, locks, fitness, usage, keys, key and revisions";
+                let known = "overview, clients, top, slow, leases, locks, fitness, usage, keys, key, value, revisions and changes";
                 return Err(format!("there is no such report; the reports are {known}"));
             }
         })
@@ -278,6 +298,12 @@ impl fmt::Display for Query {
             Query::MoreUsage { cursor } => write!(f, "usage?cursor={cursor}"),
             Query::Keys { prefix, from } => write!(f, "keys?prefix={}&from={}", encoded(prefix), encoded(from)),
             Query::Key { key, revision } => write!(f, "key?key={}&revision={revision}", encoded(key)),
+            Query::Value { key, revision, form, offset } => {
+                write!(f, "value?key={}&revision={revision}&form={}&offset={offset}", encoded(key), form.name())
+            }
+            Query::Changes { prefix, revision, skip } => {
+                write!(f, "changes?prefix={}&revision={revision}&skip={skip}", encoded(prefix))
+            }
             Query::Revisions { prefix, revision, only_removals } => {
                 write!(
                     f,
@@ -321,6 +347,8 @@ mod tests {
             Usage { prefix: all_bytes(), depth: 3 },
             Keys { prefix: all_bytes(), from: b"&from=x".into() },
             Key { key: all_bytes(), revision: 7 },
+            Value { key: all_bytes(), revision: 7, form: ValueForm::Revealed, offset: 9 },
+            Changes { prefix: all_bytes(), revision: 7, skip: 9 },
             Revisions { prefix: all_bytes(), revision: 7, only_removals: true },
         ];
         let with_number =

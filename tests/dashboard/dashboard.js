@@ -258,12 +258,99 @@ withCluster("keys are browsed by folder, and values appear only in an open key, 
     await keep("json");
     await page.view("app/");
     await page.view("blob");
-    await page.sees("#view", "the first 256 B of 2.93 KiB");
+    await page.sees(".dump", "000bb0  01 01");
     await keep("binary");
     await page.view("All keys");
     for (const folder of ["/registry/", "secrets/"]) await page.locator("#view td").getByRole("link", { name: folder }).click();
     await page.view("Next page");
     await page.waitForFunction(() => document.querySelectorAll("#view tbody tr").length === 20);
+  }
+});
+
+const press = (scope, name) => scope.getByRole("button", { name }).first().click();
+const openKey = async (page, key) => {
+  await page.evaluate((hash) => (location.hash = hash), `#keys?key=${encodeURIComponent(key)}`);
+  await page.sees("#view h2 .path", key);
+};
+
+withCluster("a value of the largest size is shown and compared as a whole", 1, async (cluster, open) => {
+  const MIB = 1 << 20;
+  const write = (key, input) => cluster.run({ input }, "update", key, "-");
+  const lines = (first, last) => [`first: ${first}`, ...Array.from({ length: 39_000 }, (_, line) => `<b>line</b> ${line} ä😀`), `last: ${last}`].join("\n");
+  const json = (middle, last) => JSON.stringify([...Array(100_000).keys(), middle, ...Array(70_000).keys(), last]);
+  const binary = (last) => Buffer.concat([Buffer.alloc(MIB - 1, 0xff), Buffer.from([last])]);
+  const secret = (password) => JSON.stringify({ kind: "Secret", apiVersion: "v1", data: { filler: "x".repeat(300_000), password } });
+  const versions = {
+    lines: [lines("old", "old"), lines("new", "new")], json: [json("one", "two"), json("three", "four")], binary: [binary(1), binary(2)],
+    secret: [secret("first"), secret("canary")], tabs: ["\n".repeat(MIB), "a\t".repeat(MIB / 2)],
+  };
+  for (const [key, values] of Object.entries(versions)) for (const value of values) await write(key, value);
+  const page = await open(0);
+  const [value, newest] = [page.locator("#view .card").first(), page.locator(".versions li").first()];
+  const showsChanges = async (key, marks) => {
+    await openKey(page, key);
+    await press(newest, "Compare the whole values");
+    await newest.locator(".added mark", { hasText: marks.at(-1) }).nth(marks.filter((mark) => mark === marks.at(-1)).length - 1).waitFor();
+    assert.deepEqual(await newest.locator("mark").allTextContents(), marks);
+  };
+
+  await showsChanges("lines", ["old", "new", "old", "new"]);
+  await page.sees("#view", "These are the first 16 KiB of");
+  await press(value, "Show the whole value");
+  await page.sees(".piece:last-child", "last: new");
+  assert.ok((await value.locator(".value").textContent()) === versions.lines[1]);
+  assert.equal(await page.locator("#view b").count(), 0);
+  await page.keep("whole-value");
+  await showsChanges("json", ["one", "two", "three", "four"]);
+
+  await openKey(page, "binary");
+  await press(value, "Show the whole value");
+  await page.sees(".dump:last-child", /0ffff0  (ff ){15}02/);
+  await newest.getByText("Compare these binary values").click();
+  await press(newest, "Compare the whole values");
+  await page.sees(".diff .added", "0fffff  02");
+  await page.keep("whole-binary");
+
+  await openKey(page, "secret");
+  assert.doesNotMatch(await page.locator("#view").textContent(), /canary/);
+  await newest.getByText("Compare the Secret's data too").click();
+  await press(newest.locator("details"), "Compare the whole values");
+  await page.sees(".diff .added", "password: canary");
+
+  await openKey(page, "tabs");
+  await press(value, "Show the whole value");
+  await press(newest, "Compare the whole values");
+  for (const scope of [value, newest]) await scope.getByRole("button", { name: "Show more" }).waitFor();
+  // An element for each line and each tab would stall the page.
+  assert.ok((await page.evaluate(() => document.querySelectorAll("#view *").length)) < 150_000);
+
+  await openKey(page, "json");
+  await write("json", "short");
+  await cluster.run("history", "off");
+  await press(value, "Show the whole value");
+  await page.sees("[role=alert]", "reload the key");
+});
+
+withCluster("Keys and History say how old they are, and reload", 1, async (cluster, open) => {
+  await cluster.run("put", "brief", "v", "--ttl", "1h");
+  const page = await open(0);
+  await page.clock.install();
+  await openKey(page, "brief");
+  await page.sees("#view", "expires in 60 min");
+  await page.clock.fastForward("02:00:00");
+  await page.sees("#view", /expired at .*, unless it was renewed/);
+  await page.sees("#age", "Loaded 2 h ago");
+  await page.keep("expired");
+  await cluster.run("remove", "brief");
+  await press(page, "Reload");
+  await page.sees("#view", "This key does not exist now");
+  for (const view of ["Keys", "History"]) {
+    await page.view(view);
+    await page.sees(`body:has(nav [aria-current]:text-is("${view}")) #view .card`, view === "Keys" ? "No key has" : "brief");
+    await page.sees("#age", /Loaded \d+ s ago/);
+    await cluster.run("put", `new-in-${view}`, "v");
+    await page.view(view);
+    await page.sees("tr", `new-in-${view}`);
   }
 });
 
@@ -294,6 +381,14 @@ withCluster("the history marks a large removal, and its command undoes it", 1, a
     await page.sees("tr", /\d\d:\d\d:\d\d1 changed<b>other<\/b>default/);
     assert.deepEqual(await page.locator("#view .bad").allTextContents(), ["40,000 removed"]);
     assert.equal(await page.keep(`${name}history`).then(() => overflow(page)), 0);
+    await page.locator("tr", { hasText: "40,000 removed" }).getByRole("link").click();
+    await page.sees("tr", /^my app\/0removed/);
+    assert.equal(await page.keep(`${name}removed-keys`).then(() => overflow(page)), 0);
+    await page.view("Next page");
+    await page.view("my app/10087");
+    await page.getByText("Show this value").click();
+    await page.sees(".value", "v".repeat(100));
+    await page.locator("nav").getByRole("link", { name: "History" }).click();
     await page.getByRole("link", { name: "other" }).first().click();
     await page.sees(".versions h3", /\d\d:\d\d:\d\d · by default/);
     await page.evaluate(() => (location.hash = "#history?prefix=my%20app%2F1&removals=1"));

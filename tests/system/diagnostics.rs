@@ -85,6 +85,28 @@ fn keys_are_listed_by_folder_and_without_values_c93() {
 }
 
 #[test]
+fn the_parts_of_a_value_belong_to_one_version_c93() {
+    let cluster = Cluster::start_with("value-parts", 1, Setup::with_flags(&["--dashboard-data"]));
+    let write = |value: &str| run(&cluster, &["update", "k", value]).1["revision"].as_u64().expect("a revision");
+    let query = |revision, offset: u64| format!("value?key=k&revision={revision}&form=stored&offset={offset}");
+    let code = |query: &str| get(&cluster, 0, &format!("/api/{query}"), "Host: localhost").0;
+    let forgotten = write("..abc");
+    assert_eq!(report(&cluster, 0, &query(forgotten, 2))["b64"], "YWJj");
+    assert_eq!(report(&cluster, 0, &query(forgotten, u64::MAX))["b64"], "");
+
+    let kept = write("..def");
+    cluster.ok(&["history", "on"]);
+    write("..ghi");
+    assert_eq!(report(&cluster, 0, &query(kept, 2))["b64"], "ZGVm");
+    for revision in [0, forgotten, u64::MAX] {
+        assert_eq!([code(&query(revision, 2)), code(&format!("changes?revision={revision}"))], [400; 2], "{revision}");
+    }
+    assert_eq!(code(&format!("value?key=k&revision={kept}&form=revealed")), 400);
+    let beyond = report(&cluster, 0, &format!("changes?revision={}&skip={}", write("last"), u32::MAX));
+    assert_eq!(beyond, json!({ "keys": [], "next": null }));
+}
+
+#[test]
 fn a_node_does_not_decode_an_object_with_very_many_fields_c159() {
     let cluster = Cluster::start_with("many-fields", 1, Setup::with_flags(&["--dashboard-data"]));
     let object = |fields| json!({ "apiVersion": "v1", "list": vec![0; fields] }).to_string();
@@ -219,6 +241,9 @@ fn keys_and_clients_are_shown_only_to_those_who_may_see_them_c93() {
     // This is `app:a password` in Base64.
     let app = "Host: site.example\r\nAuthorization: Basic YXBwOmEgcGFzc3dvcmQ=";
     assert_eq!(codes(&cluster, app), [403, 403, 403, 403, 403, 403, 200, 200]);
+    for query in ["value?key=secret&revision=3&form=stored", "changes?revision=3", "changes?prefix=s&revision=3"] {
+        assert_eq!(get(&cluster, 0, &format!("/api/{query}"), app).0, 403, "{query}");
+    }
     for query in
         ["leases", "locks", "keys?prefix=app/", "keys?prefix=app/&from=s", "usage?prefix=app/", "overview?seconds=900"]
     {
@@ -247,7 +272,9 @@ fn a_login_opens_the_dashboard_while_default_has_all_permissions_c93() {
     // These are `app:a password`, `app:wrong` and `default:any` in Base64.
     let [right, wrong, of_default] = ["YXBwOmEgcGFzc3dvcmQ=", "YXBwOndyb25n", "ZGVmYXVsdDphbnk="]
         .map(|login| format!("\r\nAuthorization: Basic {login}"));
-    for query in ["key?key=canary/key", "keys", "usage", "revisions", "top", "slow", "clients", "leases", "locks"] {
+    let of_history = ["value?key=canary/key&revision=3&form=stored", "revisions", "changes?revision=3"];
+    let others = ["key?key=canary/key", "keys", "usage", "top", "slow", "clients", "leases", "locks"];
+    for query in of_history.into_iter().chain(others) {
         let path = format!("/api/{query}");
         for login in ["", &wrong, &of_default] {
             let (code, response) = get(&cluster, 0, &path, &format!("Host: 127.0.0.1{login}"));

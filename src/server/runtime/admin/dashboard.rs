@@ -20,6 +20,8 @@ const SCRIPT: &str = concat!(
     include_str!("dashboard/plot.js"),
     include_str!("dashboard/timeline.js"),
     include_str!("dashboard/views.js"),
+    include_str!("dashboard/edits.js"),
+    include_str!("dashboard/values.js"),
     include_str!("dashboard/diff.js"),
     include_str!("dashboard/keys.js"),
     include_str!("dashboard/history.js"),

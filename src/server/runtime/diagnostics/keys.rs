@@ -3,12 +3,9 @@
 use std::sync::Arc;
 
 use base::time::{Span, Time};
-use diagnostics::{
-    Folder, KeyDetails, KeyEntry, KeyPage, ObjectText, Query, Text, ToJson, Usage, UsageCounter, Version,
-};
+use diagnostics::{Folder, KeyDetails, KeyEntry, KeyPage, Query, Text, ToJson, Usage, UsageCounter, Version};
 use engine::service::Refusal;
 use kv::{Found, Pinned, Reader, Timeline};
-use notation::{Object, Secrets};
 use protocol::keys::prefix_end;
 use protocol::reply::Reason;
 use protocol::timeline::Stamp;
@@ -17,6 +14,7 @@ use protocol::watch::Happened;
 use protocol::{Index, LogTime, UserId};
 
 use super::access::Asker;
+use super::values::{self, SHOWN_BYTES, object_text};
 use super::{Reported, revisions};
 use crate::limits::diagnostics::{
     COUNT_IDLE_MS, COUNT_PAUSE_US, COUNT_STEP_MS, COUNTS_MAX, DEPTH_MAX, KEYS_PER_PIN, PAGE_BYTES,
@@ -31,10 +29,6 @@ const VISITS_PER_PAGE: u64 = 100_000;
 /// The most keys of one folder that a page counts. A large folder must not hide the folders after it.
 const VISITS_PER_FOLDER: u64 = 1_000;
 const VERSIONS_MAX: usize = 20;
-/// How much of a value is shown.
-const SHOWN_BYTES: usize = 16 * 1024;
-/// An object with more fields is shown as it is stored, because its tree could exhaust the node's memory.
-const OBJECT_FIELDS_MAX: usize = 8 * 1024;
 
 pub(super) struct Keys {
     process: Arc<Process>,
@@ -94,6 +88,15 @@ impl Keys {
             Query::Keys { prefix, from } => self.page(prefix, from.max(prefix), &mut asker).map(|page| page.to_json()),
             Query::Key { key, revision } => {
                 self.details(key, Index(*revision), &mut asker).map(|details| details.to_json())
+            }
+            Query::Value { key, revision, form, offset } => {
+                let pinned = self.reader.pin();
+                asker.check_read(pinned.users(), key, &[&key[..], &[0]].concat())?;
+                values::part(&pinned, key, Index(*revision), *form, *offset).map(|part| part.to_json())
+            }
+            Query::Changes { prefix, revision, skip } => {
+                revisions::changes(&mut self.reader, &mut asker, prefix, Index(*revision), *skip)
+                    .map(|page| page.to_json())
             }
             Query::Revisions { prefix, revision, only_removals } => {
                 revisions::list(&mut self.reader, &mut asker, prefix, Index(*revision), *only_removals)
@@ -232,41 +235,5 @@ fn version(happened: Happened<'_>, stamp: Stamp) -> Version {
         value: value.map(|value| Text::start_of(value, SHOWN_BYTES)),
         value_bytes: value.map_or(0, <[u8]>::len),
         object: value.and_then(object_text),
-    }
-}
-
-fn object_text(value: &[u8]) -> Option<ObjectText> {
-    let shown = |bytes: &[u8]| ObjectText {
-        value: Text::start_of(bytes, SHOWN_BYTES),
-        value_bytes: bytes.len(),
-        revealed: None,
-    };
-    let Some(object) = Object::decode_at_most(value, OBJECT_FIELDS_MAX) else {
-        let hidden = b"(hidden: this may be a Secret, and is too large or too damaged to be decoded here)";
-        return Object::may_be_secret(value)
-            .then(|| ObjectText { revealed: Some(Box::new(shown(value))), ..shown(hidden) });
-    };
-    let text = |secrets| shown(object.text(secrets).trim_end().as_bytes());
-    let revealed = object.is("", "Secret").then(|| Box::new(text(Secrets::Shown)));
-    Some(ObjectText { revealed, ..text(Secrets::Hidden) })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_secret_with_too_many_fields_stays_hidden_c159() {
-        let json = |kind: &str| {
-            format!(r#"{{"apiVersion":"v1","data":[{}0],"kind": "{kind}"}}"#, "0,".repeat(OBJECT_FIELDS_MAX))
-                .into_bytes()
-        };
-        let start = b"\xd9\xd9\xf7\xa3\x4aapiVersion\x42v1\x44kind\x46Secret\x44data\x99\xff\xff";
-        for secret in [json("Secret"), [&start[..], &vec![0; 0xffff]].concat()] {
-            let text = object_text(&secret).expect("it replaces the stored bytes");
-            assert!(text.value_bytes < 100);
-            assert_eq!(text.revealed.map(|revealed| revealed.value_bytes), Some(secret.len()));
-        }
-        assert!(object_text(&json("Cart")).is_none());
     }
 }

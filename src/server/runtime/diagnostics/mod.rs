@@ -19,6 +19,7 @@ mod orders;
 mod peers;
 mod revisions;
 mod timeline;
+mod values;
 mod witness;
 mod witness_setter;
 

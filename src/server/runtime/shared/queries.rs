@@ -43,7 +43,9 @@ impl Queries {
                 | Query::MoreUsage { .. }
                 | Query::Keys { .. }
                 | Query::Key { .. }
+                | Query::Value { .. }
                 | Query::Revisions { .. }
+                | Query::Changes { .. }
         );
         let queue = if reads_keys { &self.inspect } else { &self.survey };
         let queued = queue.sender.try_send(Job { query, caller, report: Box::new(report) });

@@ -30,6 +30,13 @@ function update(parent, ...children) {
   while (parent.childNodes.length > wanted.length) parent.lastChild.remove();
 }
 
+// A text that follows the clock while it is in the page.
+function ticking(textNow) {
+  const element = html("span", {}, textNow());
+  const timer = setInterval(() => (element.isConnected ? update(element, textNow()) : clearInterval(timer)), 1000);
+  return element;
+}
+
 // A column is its heading and a function from a row to its cell. A heading that starts with `#` marks a column of numbers.
 function table(rows, columns, whenEmpty) {
   if (rows.length === 0) return note(whenEmpty);

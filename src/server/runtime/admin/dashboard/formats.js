@@ -36,9 +36,10 @@ function percentDecoded(encoded) {
 }
 
 // Shows a key, value or name. Characters that are invisible or reorder text, and bytes that are not text, appear as escapes in another colour.
-function data(text) {
+function data(text, { keepsLines = false } = {}) {
   const isUtf8 = typeof text === "string";
-  const parts = isUtf8 ? text.split(/([\p{Cc}\p{Cf}\p{Zl}\p{Zp}])/u) : atob(text.b64).split(/([^ -~])/);
+  const invisible = keepsLines ? /((?!\n)[\p{Cc}\p{Cf}\p{Zl}\p{Zp}])/u : /([\p{Cc}\p{Cf}\p{Zl}\p{Zp}])/u;
+  const parts = isUtf8 ? text.split(invisible) : atob(text.b64).split(/([^ -~])/);
   const escape = (code) => ({ 9: "\\t", 10: "\\n", 13: "\\r" })[code] ?? (isUtf8 && code > 127 ? `\\u{${hex(code)}}` : `\\x${hex(code)}`);
   return html("bdi", { class: "data" }, parts.map((part, index) => (index % 2 ? html("span", { class: "escape" }, escape(part.codePointAt(0))) : part)));
 }

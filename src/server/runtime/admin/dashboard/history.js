@@ -1,9 +1,11 @@
 // @ts-check
-// The view of the history: the revisions that have changed a prefix, newest first, each with the command that undoes it.
+// The view of the history: the revisions that have changed a prefix, newest first, each with the command that undoes it, or the keys of one revision.
 
 // These are the reports in `src/diagnostics/keys.rs`.
 /** @typedef {{revision: number, time: ?number, author: ?string, created: number, changed: number, removed: number, prefix: Bytes, can_be_undone: boolean}} Revision */
 /** @typedef {{revisions: ?Revision[], next: ?number}} RevisionList */
+/** @typedef {{key: Bytes, change: string}} ChangedKey */
+/** @typedef {{keys: ChangedKey[], next: ?number}} ChangePage */
 
 // A revision that removes at least this many keys is marked.
 const LARGE_REMOVAL_KEYS = 10;
@@ -23,9 +25,9 @@ function revisionCounts({ created, changed, removed }) {
 }
 
 /** @type {(revision: Revision) => unknown} */
-function revisionKeys({ created, changed, removed, prefix }) {
+function revisionKeys({ revision, created, changed, removed, prefix }) {
   if (created + changed + removed === 1) return keyLink(prefix);
-  return prefix === "" ? html("span", { class: "muted" }, "various") : html("a", { href: folderHref(percentEncoded(prefix)) }, data(prefix), "…");
+  return html("a", { href: href("history", { prefix: percentEncoded(prefix), of: revision }) }, prefix === "" ? "various" : [data(prefix), "…"]);
 }
 
 /** @type {(place: {prefix: string, removals: string}, list: RevisionList) => Element} */
@@ -47,9 +49,23 @@ function revisionsCard({ prefix, removals }, { revisions, next }) {
     next != null && note(html("a", { href: href("history", { prefix, removals, revision: next }) }, "Older revisions")));
 }
 
+/** @type {(place: {prefix: string, of: string, skip: string}, ...rest: Parameters<Load>) => Promise<void>} */
+async function loadChanges({ prefix, of, skip }, ask, show) {
+  /** @type {ChangePage} */
+  let page = { keys: [], next: Number(skip) };
+  while (page.keys.length === 0 && page.next != null) page = await ask(`changes?prefix=${prefix}&revision=${of}&skip=${page.next}`);
+  /** @type {Record<string, (changed: ChangedKey) => unknown>} */
+  const columns = { Key: ({ key }) => keyLink(key), Change: ({ change }) => change };
+  show(card([html("a", { href: href("history", { prefix }) }, "History"), ` › Revision ${of}`, prefix !== "" && [" › ", data(percentDecoded(prefix)), "…"]],
+    table(page.keys, columns, "This revision has changed no further key with this prefix."),
+    page.next != null && note(html("a", { href: href("history", { prefix, of, skip: page.next }) }, "Next page"))));
+}
+
 /** @type {(parameters: Record<string, string | undefined>) => {form: Element, load: Load}} */
-function historyView({ prefix = "", removals = "0", revision = "0" }) {
+function historyView({ prefix = "", removals = "0", revision = "0", of, skip = "0" }) {
+  const form = prefixForm("history", prefix, "List");
+  if (of != null) return { form, load: (ask, show) => loadChanges({ prefix, of, skip }, ask, show) };
   /** @type {Load} */
   const load = async (ask, show) => show(revisionsCard({ prefix, removals }, await ask(`revisions?prefix=${prefix}&revision=${revision}&removals=${removals}`)));
-  return { form: prefixForm("history", prefix, "List"), load };
+  return { form, load };
 }

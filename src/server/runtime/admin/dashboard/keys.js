@@ -7,7 +7,7 @@
 /** @typedef {{folders: Folder[], keys: KeyEntry[], next: ?Bytes}} KeyPage */
 /** @typedef {{revision: number, time: ?number, author: ?string, value: ?Bytes, value_bytes: number, object: ?ObjectText}} Version */
 /** @typedef {{current: ?KeyEntry, value: ?Bytes, object: ?ObjectText, history: ?Version[], has_more: boolean}} KeyDetails */
-/** @typedef {(ask: (query: string) => Promise<any>, show: (...children: unknown[]) => void) => Promise<void>} Load */
+/** @typedef {(ask: Ask, show: (...children: unknown[]) => void) => Promise<void>} Load */
 
 /** @type {(prefix: string) => string} */
 const folderHref = (prefix) => href("keys", { prefix });
@@ -76,40 +76,42 @@ function versionFacts(version, before) {
   return [what, version.value != null && size(version.value_bytes), version.time != null && moment(1000 * version.time)];
 }
 
-// How a version differs from the one before. A value that cannot be compared is folded away.
-/** @type {(version: Version, before?: Version) => unknown} */
-function versionBody({ value, value_bytes: bytes, object }, before) {
-  if (value == null) return null;
-  if (before?.object && object) return objectChange(before.object, object);
-  if (before?.value == null || before.object || object) return folded("Show this value", readableValue({ value, value_bytes: bytes }, object));
-  return valueChange({ ...before, value: before.value }, { value, value_bytes: bytes });
-}
-
-/** @type {(version: Version, before?: Version) => Element} */
-function versionEntry(version, before) {
+/** @type {(version: Version, before: Version | undefined, change: unknown) => Element} */
+function versionEntry(version, before, change) {
   const facts = versionFacts(version, before).filter(Boolean).join(" · ");
   const author = version.author != null && [" · by ", data(version.author)];
-  return html("li", {}, html("h3", {}, `Revision ${version.revision} `, html("span", { class: "muted" }, facts, author)), versionBody(version, before));
+  return html("li", {}, html("h3", {}, `Revision ${version.revision} `, html("span", { class: "muted" }, facts, author)), change);
 }
 
-/** @type {(key: string, details: KeyDetails) => Element} */
-function historyCard(key, { history, has_more: hasMore }) {
+/** @type {(ask: Ask, key: string, details: KeyDetails) => Element} */
+function historyCard(ask, key, { history, has_more: hasMore }) {
   if (history == null) return card("History", note(message("History is off, so earlier values are not kept. `raftkv history on` turns it on.")));
+  const forms = history.map(({ revision, value, value_bytes, object }) => (value == null ? null : formsOf(ask, `key=${key}&revision=${revision}`, { value, value_bytes }, object)));
+  /** @type {(version: Version, index: number) => Element} */
+  const entry = (version, index) => versionEntry(version, history[index + 1], forms[index] && versionChange(forms[index + 1], forms[index]));
   // The last version of a page is only compared with. The next page begins with it.
   const listed = hasMore ? history.slice(0, -1) : history;
   return card("History",
-    listed.length === 0 ? note("The history has no change of this key.") : html("ol", { class: "versions" }, listed.map((version, index) => versionEntry(version, history[index + 1]))),
+    listed.length === 0 ? note("The history has no change of this key.") : html("ol", { class: "versions" }, listed.map(entry)),
     hasMore && note(html("a", { href: href("keys", { key, revision: history.at(-1)?.revision }) }, "Older versions")));
 }
 
-/** @type {(key: string, details: KeyDetails) => Element} */
-function keyCard(key, { current, value, object }) {
+// The page does not ask again, so it cannot know whether a client has given the key more time.
+/** @type {(leftMs: number) => Element} */
+function expiry(leftMs) {
+  const at = Date.now() + leftMs;
+  return ticking(() => (Date.now() < at ? `expires in ${duration(at - Date.now())}` : `expired at ${moment(at)}, unless it was renewed`));
+}
+
+/** @type {(ask: Ask, key: string, details: KeyDetails) => Element} */
+function keyCard(ask, key, { current, value, object }) {
   if (!current || value == null) return card(breadcrumbs(key), note("This key does not exist now."));
   const facts = [
     size(current.value_bytes), `revision ${current.revision}`, `created at revision ${current.create_revision}`, `version ${current.version}`,
-    current.left_ms != null && `expires in ${duration(current.left_ms)}`, current.lease != null && `lease ${current.lease}`,
+    current.lease != null && `lease ${current.lease}`,
   ];
-  return card(breadcrumbs(key), note(facts.filter(Boolean).join(" · ")), readableValue({ value, value_bytes: current.value_bytes }, object));
+  const forms = formsOf(ask, `key=${key}&revision=${current.revision}`, { value, value_bytes: current.value_bytes }, object);
+  return card(breadcrumbs(key), note(facts.filter(Boolean).join(" · "), current.left_ms != null && [" · ", expiry(current.left_ms)]), readableValue(forms));
 }
 
 /** @type {(parameters: Record<string, string | undefined>) => {form?: Element, load: Load}} */
@@ -118,7 +120,7 @@ function keysView({ prefix = "", from = "", key, revision = "0" }) {
   /** @type {Load} */
   const load = async (ask, show) => {
     const details = await ask(`key?key=${key}&revision=${revision}`);
-    show(cards(keyCard(key, details), historyCard(key, details)));
+    show(cards(keyCard(ask, key, details), historyCard(ask, key, details)));
   };
   return { load };
 }

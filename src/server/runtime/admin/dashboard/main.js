@@ -78,6 +78,14 @@ function loginCard(why) {
 // Ends the requests of the view that is open. They have no timeout, which would close the browser's dialog for the password.
 let viewRequests = new AbortController();
 
+const reloadButton = html("button", { type: "button", onclick: openView }, "Reload");
+
+// A view that does not repeat its requests says how old it is.
+function ageLine() {
+  const loadedAt = Date.now();
+  return html("p", { id: "age", class: "muted" }, ticking(() => `Loaded ${duration(Date.now() - loadedAt)} ago, at ${moment(loadedAt)}.`), " ", reloadButton);
+}
+
 async function openView() {
   viewRequests.abort();
   const { signal } = (viewRequests = new AbortController());
@@ -89,9 +97,11 @@ async function openView() {
   }
   [byId("overview").hidden, byId("view").hidden] = [Boolean(view), !view];
   if (!view) return drawOverview();
-  const [content, wasTyping] = [html("div", { class: "content" }, note("Loading…")), Boolean(document.activeElement.form)];
-  byId("view").replaceChildren(...[view.form, content].filter(Boolean));
-  if (wasTyping) view.form?.elements.prefix.focus();
+  const [content, focused] = [html("div", { class: "content" }, note("Loading…")), document.activeElement];
+  const bar = [view.form, !view.everyMs && ageLine()].filter(Boolean);
+  byId("view").replaceChildren(...(bar.length > 0 ? [html("div", { id: "bar" }, bar)] : []), content);
+  if (focused === reloadButton) reloadButton.focus();
+  else if (focused.form) view.form?.elements.prefix.focus();
   do {
     const show = (...children) => update(content, children);
     try {
@@ -116,6 +126,8 @@ const spanButton = (span) => html("button", { type: "button", onclick: () => { s
 byId("spans").append(...SPANS_MS.map(spanButton));
 byId("plots").append(...Object.values(plots).map((plot) => plot.element));
 addEventListener("hashchange", openView);
+// A link to the address that is open changes nothing by itself.
+for (const link of document.querySelectorAll("nav a")) link.addEventListener("click", () => link.hash === location.hash && openView());
 addEventListener("resize", drawOverview);
 followTheme();
 openView();
