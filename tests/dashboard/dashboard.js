@@ -46,8 +46,10 @@ withCluster("a stalled node is the headline and an event", 3, async (cluster, op
 });
 
 withCluster("a node that has had no leader since its start shows its log, and does not look empty", 3, async (cluster, open) => {
-  await cluster.run("update", "k", "v");
   const leader = await cluster.leader();
+  // A node may have recorded that a write is committed, so the last one must stay uncommitted.
+  for (const node of cluster.ids.filter((node) => node !== leader)) await cluster.signal(node, "SIGSTOP");
+  await assert.rejects(cluster.run("--endpoints", `127.0.0.1:${port(leader, 0)}`, "--timeout", "2s", "update", "k", "v"));
   for (const node of cluster.ids) await cluster.run("dev", "kill", node);
   await cluster.run("dev", "restart", leader);
   const page = await open(leader);
