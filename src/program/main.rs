@@ -368,7 +368,7 @@ mod tests {
         assert_eq!(words(&["raftkv", "put", "k"]), "the following required arguments were not provided: <VALUE>");
         assert_eq!(words(&["raftkv"]), "a command is missing");
         let unknown = words(&["raftkv", "gett", "k"]);
-        assert_eq!(unknown, "unrecognized subcommand 'gett'; a similar subcommand exists: 'get'");
+        assert_eq!(unknown, "unrecognized subcommand 'gett'; some similar subcommands exist: 'set', 'get'");
     }
 
     fn typed(line: &str) -> Result<(Line, ArgMatches), clap::Error> {
