@@ -1,8 +1,9 @@
-//! The blocking lease follows the rules of the async one.
+//! The blocking types follow the rules of the async ones.
 
 use std::time::Duration;
 
-use client::{Error, Lease, Lock, Queue, Reason, Settings};
+use client::{Access, Cause, Error, Event, Lease, Lock, Queue, Reason, Settings, Start, Watch, WatchOptions};
+use protocol::history::HistoryAction;
 
 use crate::harness::{Cluster, LONG, wait_until};
 
@@ -69,5 +70,42 @@ fn a_claim_times_out_while_its_lease_holds_the_only_free_job_c303() -> Result<()
     let _job = first.claim(&lease, LONG)?.expect("a job");
     super::wait(super::connect(&cluster).remove_prefix("work/claims/"))?;
     assert!(second.claim(&lease, Duration::from_millis(50))?.is_none());
+    Ok(())
+}
+
+#[test]
+fn a_blocking_watch_reports_refusals_and_outages_and_resumes_where_it_stopped_c302() -> Result<(), Error> {
+    let mut cluster = Cluster::start("blocking-watch", 1);
+    let mut writer = cluster.client(LONG);
+    let mut options = WatchOptions::default();
+    options.start = Start::Now;
+    options.with_previous = true;
+    let settings = Settings { timeout: Duration::from_millis(500), ..Settings::new(vec![cluster.endpoints()]) };
+    let mut watch = Watch::with_access(settings, Access::default(), options);
+    // A busy machine may cause a timeout at any point.
+    let mut next = || loop {
+        match watch.next(LONG) {
+            Err(error) if error.is_retryable() => {}
+            result => return result.map(|event| event.expect("the node sends something")),
+        }
+    };
+    for _ in 0..2 {
+        assert_eq!(next().expect_err("there is no history").reason, Reason::HistoryOff);
+    }
+    writer.change_history(HistoryAction::On)?;
+    for _ in 0..2 {
+        assert!(matches!(next()?, Event::Complete(_)), "an idle watch shows its progress");
+    }
+
+    cluster.kill(0);
+    for _ in 0..2 {
+        let error = (0..60).find_map(|_| watch.next(LONG).err()).expect("the node is down");
+        assert_eq!(error.cause, Cause::Unreachable);
+    }
+    cluster.start_node(0);
+    writer.put(b"key", b"")?;
+    let mut events = (0..60).filter_map(|_| watch.next(LONG).ok().flatten());
+    let change = events.find(|event| !matches!(event, Event::Complete(_)));
+    assert!(matches!(&change, Some(Event::Written { key, .. }) if key == b"key"), "{change:?}");
     Ok(())
 }

@@ -78,7 +78,7 @@ fn debug_output_shows_text_as_text() -> Result<(), Error> {
     let cluster = Cluster::start("async-debug", 1);
     let kv = connect(&cluster);
     let mut watch = wait(kv.watch("port").from_now())?;
-    wait(kv.transaction().put("port", "80\n").put(b"raw\xff", [0xfe]))?;
+    let _ = wait(kv.transaction().put("port", "80\n").put(b"raw\xff", [0xfe]))?;
     let _leadership = wait(kv.election("web").campaign("db1", HOUR))?;
     for (shown, words) in [
         (format!("{:?}", wait(kv.get("port"))?), r#"Entry { value: "80\n", revision: "#),

@@ -19,7 +19,7 @@ fn shown(mirror: &Mirror) -> String {
 fn a_mirror_wakes_each_clone_and_keeps_its_keys_through_an_outage_c307() -> Result<(), Error> {
     let mut cluster = Cluster::start("async-mirror", 1);
     let kv = connect(&cluster);
-    wait(kv.transaction().put("app/a", "1").put("other", ""))?;
+    let _ = wait(kv.transaction().put("app/a", "1").put("other", ""))?;
     let mut mirror = wait(kv.mirror("app/"))?;
     let mut clone = mirror.clone();
     let before = mirror.read()?;

@@ -8,6 +8,7 @@ mod contention;
 mod coordination;
 mod errors;
 mod health;
+mod jobs;
 mod mirrors;
 mod recreated;
 mod registration;

@@ -1,11 +1,16 @@
 //! Keys that the client puts back.
 
+use std::io::Write as _;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use client::{AsyncClient, Error, Expiry, SessionId};
+use client::{AsyncClient, Error, Event, Expiry, Index, SessionId};
+use protocol::reply::{Effect, Reason, Reply, ReplyBody, ReplyHeader, Status};
+use protocol::request::Request;
 
 use super::{connect, connect_with, count, started, wait, within};
-use crate::harness::{Cluster, LONG, Setup, wait_until};
+use crate::harness::{Cluster, LONG, Proxy, Setup, wait_until};
 
 const HOUR: Duration = Duration::from_secs(3600);
 const MOMENT: Duration = Duration::from_millis(300);
@@ -59,5 +64,40 @@ fn a_registration_waits_for_the_key_of_another_holder_c363() -> Result<(), Error
     wait_until(LONG, "the key is put back", || value().as_deref() == Some("second"));
     wait(second.close())?;
     assert_eq!(count(&other, "web/"), 0);
+    Ok(())
+}
+
+#[test]
+fn a_registration_keeps_its_key_and_its_lease_while_watches_are_refused_c363() -> Result<(), Error> {
+    let cluster = Cluster::start("async-register-unwatched", 1);
+    let refusals = Arc::new(AtomicUsize::new(0));
+    let counted = Arc::clone(&refusals);
+    let proxy = Proxy::start(&cluster.endpoints(), move |incoming, client| {
+        if !matches!(incoming.request, Request::Watch(_)) {
+            return true;
+        }
+        let header = ReplyHeader {
+            request: incoming.header.request,
+            status: Status::BadRequest,
+            reason: Reason::Unsupported,
+            effect: Effect::None,
+            revision: Index(0),
+        };
+        let mut frame = Vec::new();
+        Reply { header, leader: None, body: ReplyBody::Empty, trailer: &[] }.encode(&mut frame);
+        let _ = client.write_all(&frame);
+        counted.fetch_add(1, Ordering::Relaxed);
+        false
+    });
+    let other = connect(&cluster);
+    let mut changes = wait(other.watch("web/1").from_now())?;
+    let _registration = wait(connect_with(&cluster, &proxy.address, LONG).0.register("web/1", "up", HOUR))?;
+    wait_until(LONG, "several watches are refused", || refusals.load(Ordering::Relaxed) >= 4);
+    let events = Vec::from_iter(std::iter::from_fn(|| within(MOMENT, changes.next())?).take(3));
+    assert!(matches!(events[..], [Ok(Event::Written { .. }), Ok(Event::Complete(_))]), "{events:?}");
+
+    let lease = owner(&other);
+    wait(other.remove("web/1"))?;
+    wait_until(LONG, "the key is put back", || owner(&other) == lease);
     Ok(())
 }

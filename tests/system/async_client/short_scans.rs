@@ -36,7 +36,7 @@ fn a_scan_that_ends_at_its_limit_needs_no_view_c305() -> Result<(), Error> {
 #[test]
 fn only_a_request_that_says_so_ends_at_its_limit_c305() -> Result<(), Error> {
     let cluster = Cluster::start("async-limit-ends", 1);
-    wait(connect(&cluster).transaction().put("a", "").put("b", "").put("c", "").put("d", ""))?;
+    let _ = wait(connect(&cluster).transaction().put("a", "").put("b", "").put("c", "").put("d", ""))?;
     let mut stream = raw::greeted(&cluster.endpoints());
     let mut ask = |request: Request<'_>| {
         stream.write_all(&raw::encoded(1, &request)).expect("it is open");

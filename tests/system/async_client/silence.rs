@@ -13,7 +13,8 @@ use protocol::reply::{Effect, Reason, Reply, ReplyBody, ReplyHeader, Status};
 use protocol::request::Request;
 
 use super::{connect, connect_with, started, wait, within};
-use crate::harness::{Cluster, LONG, Proxy, Setup, succeeded, wait_until};
+use crate::harness::{Cluster, Killed, LONG, Proxy, Setup, raftkv, succeeded, wait_until};
+use crate::locks::read;
 
 /// Starts a proxy to node 0 that counts some requests.
 fn counting(cluster: &Cluster, counts: fn(&Request<'_>) -> bool) -> (Proxy, impl Fn() -> usize + use<>) {
@@ -40,6 +41,48 @@ fn a_watch_that_has_never_reached_a_node_reports_that_once_and_goes_on_c302() {
 
     cluster.kill(0);
     assert!(within(3 * timeout, kv.watch("other").next()).is_none(), "the address is known to be right");
+}
+
+#[test]
+fn a_mirror_and_a_watch_from_now_name_a_wrong_address_as_a_read_does_c302() {
+    let cluster = Cluster::prepare("async-unreached-mirror", 1, Setup::default());
+    let connect = || connect_with(&cluster, &cluster.endpoints(), Duration::from_millis(500)).0;
+    let of_read = wait(connect().get("key")).expect_err("there is no node");
+    assert_eq!(wait(connect().mirror("app/")).expect_err("there is no node"), of_read);
+    assert_eq!(wait(connect().until_settled().mirror("app/")).expect_err("there is no node"), of_read);
+    assert_eq!(wait(connect().watch("key").from_now()).expect_err("there is no node"), of_read);
+}
+
+#[test]
+fn a_stream_of_leaders_that_has_never_reached_a_node_reports_that_once_and_goes_on_c302() {
+    let mut cluster = Cluster::prepare("async-unreached-leaders", 1, Setup::default());
+    let timeout = Duration::from_millis(500);
+    let kv = connect_with(&cluster, &cluster.endpoints(), timeout).0;
+    let of_read = wait(kv.get("key")).expect_err("there is no node");
+    let mut leaders = kv.until_settled().election("web").leaders();
+    assert_eq!(within(20 * timeout, leaders.next()), Some(Some(Err(of_read))));
+    assert!(within(3 * timeout, leaders.next()).is_none());
+    cluster.start_node(0);
+    assert_eq!(wait(leaders.next()), Some(Ok(None)));
+
+    cluster.kill(0);
+    assert!(within(3 * timeout, kv.election("web").leaders().next()).is_none(), "the address is known to be right");
+}
+
+#[test]
+fn the_command_watch_reaches_a_node_whose_handshake_takes_over_a_second() -> Result<(), Error> {
+    let cluster = Cluster::start("blocking-watch-distant", 1);
+    cluster.client(LONG).put(b"key", b"value")?;
+    let proxy = Proxy::start(&cluster.endpoints(), |_, _| true).with_handshake_delay(Duration::from_millis(1500));
+    let out = std::fs::File::create(cluster.dir.join("out")).expect("a file");
+    let mut watch = std::process::Command::new(raftkv());
+    watch.args(["--endpoints", &proxy.address, "--timeout=25s", "watch", "--current"]);
+    let mut watcher = Killed(watch.stdout(out).spawn().expect("the client runs"));
+    wait_until(LONG, "the watch prints the key", || {
+        assert_eq!(watcher.0.try_wait().expect("a child"), None, "the watch has given up");
+        read(&cluster, "out").contains("+ key")
+    });
+    Ok(())
 }
 
 #[test]

@@ -163,6 +163,24 @@ fn a_closure_sets_ttls_and_commits_only_while_its_lock_is_held_c306() -> Result<
 }
 
 #[test]
+fn a_closure_that_writes_nothing_fails_for_a_lost_lock_c306() -> Result<(), Error> {
+    let cluster = Cluster::start("async-modify-read-fenced", 1);
+    let kv = connect(&cluster);
+    let lock = wait(kv.lock("job", HOUR))?;
+    let read = || {
+        wait(kv.modify(["key"], |keys| {
+            keys.if_held(&lock);
+            keys.json::<u8>("key")
+        }))
+    };
+    assert_eq!(read(), Ok(None));
+    wait(kv.remove(lock.key()))?;
+    let error = read().expect_err("the lock is lost");
+    assert!(!error.is_retryable() && error.to_string().contains("the lock was lost"), "{error:?}");
+    Ok(())
+}
+
+#[test]
 fn a_commit_with_an_unknown_outcome_is_returned_with_its_number_c306() -> Result<(), Error> {
     let cluster = Cluster::start("async-modify-unknown", 1);
     let proxy = Proxy::hiding(&cluster.endpoints(), |incoming, _| {

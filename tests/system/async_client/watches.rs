@@ -52,7 +52,7 @@ fn a_watch_names_a_key_a_prefix_or_a_range() -> Result<(), Error> {
     let mut prefix = wait(kv.watch_prefix("a").with_previous().from_now())?;
     let mut range = kv.watch_range("ab", "c").keys_only().after(before);
     assert_eq!(next_group(&mut key), "Reset a=1");
-    wait(kv.transaction().remove("a").update("ab", "2").update("b", "3").update("c", "4"))?;
+    let _ = wait(kv.transaction().remove("a").update("ab", "2").update("b", "3").update("c", "4"))?;
     assert_eq!(next_group(&mut key), "-a");
     assert_eq!(next_group(&mut prefix), "(1) -a ab=2");
     assert_eq!(next_group(&mut range), "ab= b=");
@@ -165,7 +165,7 @@ fn thousands_of_watches_and_leases_share_one_thread_and_few_connections() -> Res
     drop(wait(kv.watch("later").from_now())?);
     assert_flows(&kv, &mut neighbour);
     let watches = wait(all((1..3 * 1024).map(|key| kv.watch(format!("k{}", key % 2)).from_now())));
-    wait(kv.transaction().update("k0", "v").update("k1", "v"))?;
+    let _ = wait(kv.transaction().update("k0", "v").update("k1", "v"))?;
     for watch in watches {
         assert!(next_group(&mut watch?).ends_with("=v"));
     }

@@ -145,7 +145,7 @@ fn recipes_and_watches_carry_the_access_until_it_is_revoked() {
     Client::with_access(settings.clone(), access.clone()).expect("made").put(b"app1/w", &value).expect("written");
     let mut options = WatchOptions::default();
     (options.from, options.to, options.start) = (b"app1/w".to_vec(), b"app1/x".to_vec(), Start::State);
-    let mut watch = Watch::with_access(settings.endpoints, options, access);
+    let mut watch = Watch::with_access(settings, access, options);
     assert_eq!(watch.next(LONG), Ok(Some(Event::Reset)));
     assert!(matches!(watch.next(LONG), Ok(Some(Event::Written { entry, .. })) if entry.value == value));
     shell.run(&format!("{ROOT} user revoke app1 read app1/"), 0, "revoked read on app1/ from app1");

@@ -75,7 +75,11 @@ fn each_denial_is_named_by_clients_watches_and_fetches() {
         assert!(error.to_string().contains(words) && error.to_string().ends_with(denial.remedy()), "{error}");
         let fetched = SnapshotFetch::open_with(node, &access, LONG);
         assert!(matches!(fetched, Err(FetchError::Denied(said, _)) if said == denial), "{fetched:?}");
-        let mut watch = Watch::with_access(vec![node.clone(), nobody.client(0)], WatchOptions::default(), access);
+        let mut watch = Watch::with_access(
+            client::Settings::new(vec![node.clone(), nobody.client(0)]),
+            access,
+            WatchOptions::default(),
+        );
         assert_eq!(watch.next(LONG).expect_err(words).denial(), Some(denial));
     }
     assert_eq!(denied(&[&plain(Script::Leads)], &good).denial(), Some(Denial::TlsUnavailable));

@@ -13,6 +13,7 @@
 //! ```
 
 mod backups;
+mod connection;
 mod members;
 #[cfg(feature = "passwords")]
 mod passwords;

@@ -63,8 +63,9 @@ pub use watch::AsyncWatch;
 ///   any order.
 /// * After a future has been dropped, no further attempt of its call is sent. An attempt that is already on its way may
 ///   still be executed, even after a later write.
-/// * If too many calls are in flight, further ones wait for their turn. [`Settings::timeout`] counts from that turn.
-///   While the cluster serves no call at all, the waiting ones fail too.
+/// * Up to 512 writes and 1,024 reads are in flight, with 8 MiB of requests for each kind. Further calls wait for their
+///   turn, and [`Settings::timeout`] counts from that turn. While the cluster serves no call at all, the waiting ones
+///   fail too. Lease renewals never wait behind other calls.
 ///
 /// ```no_run
 /// use raftkv_client::{AsyncClient, Error};

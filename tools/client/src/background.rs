@@ -53,6 +53,8 @@ pub(crate) struct Background {
     state: Mutex<ConnectionState>,
     /// Whether the program has asked for `state`, so that the thread checks the cluster while there are no calls.
     is_monitored: AtomicBool,
+    /// Whether any node has ever accepted a connection. Until then, the endpoints may be wrong.
+    has_reached: AtomicBool,
     /// Whether the program has closed the client. Only the closing of leases is still sent then.
     is_closed: AtomicBool,
 }
@@ -77,6 +79,7 @@ impl Background {
             leader: Mutex::default(),
             state: Mutex::default(),
             is_monitored: AtomicBool::new(false),
+            has_reached: AtomicBool::new(false),
             is_closed: AtomicBool::new(false),
         });
         let event_loop = EventLoop::new(Arc::clone(&background), poll, &bell, settings, access);
@@ -97,6 +100,10 @@ impl Background {
 
     pub(crate) fn is_closed(&self) -> bool {
         self.is_closed.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn has_reached(&self) -> bool {
+        self.has_reached.load(Ordering::Relaxed)
     }
 
     /// Waits until no call is in flight, and the session has been closed. This never ends if the thread has stopped.

@@ -117,9 +117,6 @@ pub(crate) type Done<'a> = &'a mut dyn FnMut(Completion<'_>, Origin);
 
 /// The timeout of one read attempt when the node has received the request but does not reply.
 const READ_ATTEMPT: Span = Span(1_000_000_000);
-/// How much earlier than the client's own deadline a node must answer a read, in milliseconds. The margin is capped at an eighth of the
-/// remaining time.
-const READ_ANSWER_MS: u32 = 50;
 /// How long timeouts are put off while replies are unread, because those may answer the late attempts.
 const UNREAD_GRACE: Span = Span(1_000_000_000);
 const SPARE_MAX: usize = 1024;
@@ -420,7 +417,7 @@ impl Driver {
         let (frame, _) = frame::split(&operation.frame, FRAME_BYTES_MAX).expect("encoded here").expect("whole");
         let incoming = Request::decode(&frame).expect("encoded here");
         let Operation { read_mode, explain, .. } = *operation;
-        let deadline_ms = deadline_for_node(&incoming.request, deadline_ms);
+        let deadline_ms = operation.deadline_for_node(deadline_ms);
         let (session, sequence) = number.map(|number| (number.session, number.sequence)).unwrap_or_default();
         let header = RequestHeader { request, session, sequence, deadline_ms, read_mode, explain, forward };
         link.push(request, |out| incoming.request.encode(&header, out));
@@ -533,22 +530,6 @@ impl Driver {
 impl Drop for Driver {
     fn drop(&mut self) {
         self.close_session();
-    }
-}
-
-/// Returns the time that a node gets for a request, of the `deadline_ms` that the client has left.
-fn deadline_for_node(request: &Request<'_>, deadline_ms: u32) -> u32 {
-    match request {
-        // A node without a leader holds a read until the deadline and then reports the reason. That reply must arrive in time.
-        Request::Get { .. }
-        | Request::GetEnd { .. }
-        | Request::Scan(_)
-        | Request::ScanWithExpiry(_)
-        | Request::ScanToLimit { .. }
-        | Request::Leases { .. }
-        | Request::Roles
-        | Request::Users => (deadline_ms - READ_ANSWER_MS.min(deadline_ms / 8)).max(1),
-        _ => deadline_ms,
     }
 }
 

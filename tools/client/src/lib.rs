@@ -55,7 +55,6 @@ mod address;
 pub mod admin;
 mod async_client;
 mod background;
-mod blocking;
 mod caller;
 mod client;
 mod clock;

@@ -21,7 +21,10 @@ use crate::names::{NAMES, Names};
 pub struct Settings {
     /// The `host:port` or `unix:PATH` addresses of nodes, tried in this order. The client learns more addresses from redirects.
     pub endpoints: Vec<String>,
-    /// The timeout of each operation, including retries.
+    /// The timeout of each operation, including retries. Less than 1.5 s may not outlast a failover.
+    ///
+    /// The client leaves a node that has been silent for a second, however short its calls are. After another second
+    /// it connects anew, and so follows a name that has moved to another address.
     pub timeout: Duration,
     /// Whether to follow redirects to the leader. If `false`, a redirect is returned as an error that names the leader.
     pub follow_redirects: bool,
@@ -111,6 +114,7 @@ impl Pipeline {
     /// Creates a pipeline. Connections are opened when an operation first needs them.
     ///
     /// Fails with [`io::ErrorKind::InvalidInput`] if all endpoints are malformed. Panics if `settings` has no endpoint.
+    #[doc(hidden)]
     pub fn new(settings: Settings) -> io::Result<Self> {
         Self::with_access(settings, Access::default())
     }

@@ -12,6 +12,7 @@ use rustls::{ClientConfig, ClientConnection, RootCertStore};
 use crate::denial::{Denial, Denied};
 
 /// The TLS settings of a client. A node's certificate must be issued by a trusted CA and name the host that was dialled.
+/// The client checks no revocation lists.
 #[derive(Clone)]
 pub struct Tls {
     config: Arc<ClientConfig>,

@@ -16,6 +16,7 @@ use crate::error::Error;
 
 /// The result of a transaction.
 #[derive(Clone, PartialEq, Eq)]
+#[must_use = "a transaction whose conditions have failed is no error; check `held`"]
 #[non_exhaustive]
 pub struct Decision {
     /// Whether all conditions were met. If so, the first list of steps was executed, otherwise the second.

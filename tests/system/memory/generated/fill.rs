@@ -99,6 +99,6 @@ pub fn write_large(client: &mut Client, bytes: usize) {
             value: &value,
         }));
         builder.make_large();
-        client.transaction(builder.transaction()).expect("every member can carry it");
+        let _ = client.transaction(builder.transaction()).expect("every member can carry it");
     }
 }

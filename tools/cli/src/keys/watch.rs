@@ -5,7 +5,7 @@ use std::io::{BufWriter, Write as _};
 use std::process::{ExitCode, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
-use client::{Entry, Event, Removal, Start, Watch, WatchOptions};
+use client::{Entry, Event, Removal, Settings, Start, Watch, WatchOptions};
 use notation::Point;
 use protocol::reply::Effect;
 use serde_json::{Value, json};
@@ -18,7 +18,7 @@ use crate::process::child::Launcher;
 use crate::process::signals::{self, Signals};
 use crate::text::{self, json};
 use crate::transfer::records;
-use crate::{client_of, endpoints_of_one_cluster, output};
+use crate::{client_of, endpoints_of_one_cluster, output, settings_of};
 
 /// The timeout of one wait for events. The wait is repeated indefinitely.
 const POLL_TIMEOUT: Duration = Duration::from_secs(1);
@@ -73,7 +73,7 @@ pub(crate) fn run(globals: &Globals, arguments: &WatchArgs) -> Result<ExitCode, 
 pub(crate) struct Events<'a> {
     watch: Watch,
     access: client::Access,
-    endpoints: Vec<String>,
+    settings: Settings,
     options: WatchOptions,
     /// The arrival time of the last event. Nodes send at least one event per second.
     last_event_at: Instant,
@@ -88,10 +88,12 @@ pub(crate) struct Events<'a> {
 impl<'a> Events<'a> {
     pub(crate) fn open(globals: &'a Globals, endpoints: Vec<String>, options: WatchOptions) -> Result<Self, Report> {
         let access = globals.access.load()?;
+        // A watch waits for the node that has served it, even if the others deny access.
+        let settings = Settings { unreachable_patience: None, ..settings_of(globals, endpoints) };
         Ok(Events {
-            watch: Watch::with_access(endpoints.clone(), options.clone(), access.clone()),
+            watch: start(&settings, &access, &options),
             access,
-            endpoints,
+            settings,
             options,
             last_event_at: Instant::now(),
             is_reported: false,
@@ -112,7 +114,7 @@ impl<'a> Events<'a> {
                     return Ok(event);
                 }
                 Ok(None) => {}
-                Err(error) if error.cause != client::Cause::Unreachable => return Err(Report::of(&error, "watch")),
+                Err(error) if !error.is_retryable() => return Err(Report::of(&error, "watch")),
                 Err(error) => {
                     if !self.has_begun && self.last_event_at.elapsed() >= self.globals.timeout() {
                         return Err(Report::of(&error, "watch"));
@@ -149,9 +151,17 @@ impl<'a> Events<'a> {
     /// Restarts the watch, beginning with all existing keys.
     fn renew(&mut self) {
         self.options.start = Start::State;
-        self.watch = Watch::with_access(self.endpoints.clone(), self.options.clone(), self.access.clone());
+        self.watch = start(&self.settings, &self.access, &self.options);
         self.last_event_at = Instant::now();
     }
+}
+
+/// Creates a watch. Its thread must not take the signals that are forwarded to a command, so it inherits them as blocked.
+fn start(settings: &Settings, access: &client::Access, options: &WatchOptions) -> Watch {
+    let signals = Signals::block_for_child();
+    let watch = Watch::with_access(settings.clone(), access.clone(), options.clone());
+    signals.unblock();
+    watch
 }
 
 /// Runs the command once for the existing keys, then after changes. Changes during a run trigger one more run. A failed command is

@@ -13,8 +13,8 @@ use protocol::snapshot::{Fetch, GoneReason, Transfer};
 use protocol::{Chain, EntryId, Index, Term};
 
 use super::Admin;
+use super::connection::Connection;
 use crate::access::Access;
-use crate::blocking::Connection;
 use crate::caller::Call;
 use crate::denial::{Denial, Denied};
 use crate::error::Error;

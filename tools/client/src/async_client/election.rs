@@ -55,6 +55,14 @@ pub struct Leader {
 
 debug_with_text!(Leader { value as Text, token });
 
+/// The state of the stream of [`AsyncElection::leaders`].
+struct Observer {
+    election: AsyncElection,
+    /// The last item, or `None` before the first.
+    known: Option<Option<Leader>>,
+    has_reported_outage: bool,
+}
+
 impl AsyncClient {
     /// Creates a handle for the election `name`, without contacting the cluster.
     pub fn election(&self, name: impl AsRef<[u8]>) -> AsyncElection {
@@ -76,15 +84,17 @@ impl AsyncElection {
 
     /// Delivers the current leader, and then the new one after each change. `None` means that there is no candidate. Like
     /// a watch, the stream outlasts faults. It may skip a leader that has been replaced before it is read.
+    ///
+    /// If the client has never reached a node, its endpoints may be wrong. The stream then delivers one error after the
+    /// client's timeout, and goes on waiting if it is read again.
     pub fn leaders(&self) -> Items<Option<Leader>> {
-        Items::new((self.clone(), None), |(election, known): (Self, Option<Option<Leader>>)| async move {
-            loop {
-                match election.other_than(known.as_ref()).await {
-                    Ok(leader) => return Ok((vec![leader.clone()], Some((election, Some(leader))))),
-                    Err(error) if error.is_transient() => election.client.sleep(POLL_INTERVAL).await,
-                    Err(error) => return Err(error),
-                }
-            }
+        // The observer has its own retries, and must see the errors.
+        let election = Self { client: AsyncClient { persists: false, ..self.client.clone() }, name: self.name.clone() };
+        let observer = Observer { election, known: None, has_reported_outage: false };
+        Items::outlasting_errors(observer, |mut observer| async move {
+            let leader = observer.next().await;
+            let goes_on = leader.as_ref().err().is_none_or(Error::is_transient);
+            (leader.map(|leader| vec![leader]), goes_on.then_some(observer))
         })
     }
 
@@ -106,5 +116,23 @@ impl AsyncElection {
     async fn read(&self, caller: &mut impl Caller) -> Result<(Option<Leader>, Index), Error> {
         let (holder, revision) = contenders::holder(caller, &self.name).await?;
         Ok((holder.map(|item| Leader { value: item.entry.value, token: item.entry.create_revision }), revision))
+    }
+}
+
+impl Observer {
+    async fn next(&mut self) -> Result<Option<Leader>, Error> {
+        loop {
+            let error = match self.election.other_than(self.known.as_ref()).await {
+                Ok(leader) => return Ok(self.known.insert(leader).clone()),
+                Err(error) if error.is_transient() => error,
+                Err(error) => return Err(error),
+            };
+            let client = &self.election.client;
+            if !self.has_reported_outage && !client.background().has_reached() {
+                self.has_reported_outage = true;
+                return Err(error);
+            }
+            client.sleep(POLL_INTERVAL).await;
+        }
     }
 }

@@ -10,7 +10,8 @@ use futures_core::Stream;
 use crate::background::BoxFuture;
 use crate::error::Error;
 
-/// A stream of results, such as the keys of a scan, which are fetched as they are needed. It ends after the first error.
+/// A stream of results, such as the keys of a scan, which are fetched as they are needed. It ends after the first error,
+/// unless the call that returns it says otherwise.
 ///
 /// ```no_run
 /// use raftkv_client::{AsyncClient, Error};
@@ -31,12 +32,26 @@ pub struct Items<T> {
 
 struct NextPage<T>(BoxFuture<'static, Fetched<T, NextPage<T>>>);
 
-/// A page, and the position of the next one if there is any.
-pub(super) type Fetched<T, P> = Result<(Vec<T>, Option<P>), Error>;
+/// A page or an error, and the position from which the stream goes on if there is any.
+type Fetched<T, P> = (Result<Vec<T>, Error>, Option<P>);
 
 impl<T: 'static> Items<T> {
-    /// Creates the stream of the pages that `fetch` returns, from the position `first` on.
+    /// Creates the stream of the pages that `fetch` returns, from the position `first` on. An error ends it.
     pub(super) fn new<P, F>(first: P, fetch: fn(P) -> F) -> Self
+    where
+        P: Send + 'static,
+        F: Future<Output = Result<(Vec<T>, Option<P>), Error>> + Send + 'static,
+    {
+        Self::outlasting_errors((first, fetch), |(position, fetch)| async move {
+            match fetch(position).await {
+                Ok((page, next)) => (Ok(page), next.map(|next| (next, fetch))),
+                Err(error) => (Err(error), None),
+            }
+        })
+    }
+
+    /// Like [`Self::new`], but `fetch` decides whether the stream goes on after an error.
+    pub(super) fn outlasting_errors<P, F>(first: P, fetch: fn(P) -> F) -> Self
     where
         P: Send + 'static,
         F: Future<Output = Fetched<T, P>> + Send + 'static,
@@ -68,8 +83,8 @@ impl<T: 'static> NextPage<T> {
         F: Future<Output = Fetched<T, P>> + Send + 'static,
     {
         Self(Box::pin(async move {
-            let (page, next) = fetch(position).await?;
-            Ok((page, next.map(|next| Self::new(next, fetch))))
+            let (page, next) = fetch(position).await;
+            (page, next.map(|next| Self::new(next, fetch)))
         }))
     }
 }
@@ -83,11 +98,9 @@ impl<T> Stream for Items<T> {
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         while self.page.len() == 0 {
             let Some(NextPage(fetching)) = &mut self.next_page else { return Poll::Ready(None) };
-            let fetched = ready!(fetching.as_mut().poll(context));
-            self.next_page = None;
-            let (page, next_page) = fetched?;
-            self.page = page.into_iter();
+            let (page, next_page) = ready!(fetching.as_mut().poll(context));
             self.next_page = next_page;
+            self.page = page?.into_iter();
         }
         Poll::Ready(self.page.next().map(Ok))
     }

@@ -13,7 +13,7 @@ use protocol::reply::{Effect, Status};
 use protocol::watch::Start;
 
 use super::{AsyncClient, Entries};
-use crate::background::{Observed, Reader, Subscription, closed, stopped, unless};
+use crate::background::{Observed, Reader, Subscription, closed, race, stopped, unless};
 use crate::error::{Cause, Error};
 use crate::limits::MIRROR_BYTES_MAX;
 use crate::pipeline::Settings;
@@ -99,17 +99,14 @@ impl AsyncClient {
             bytes_max,
         };
         self.background().spawn(follower.run());
-        let mut mirror = Mirror { handle: Arc::new(Handle { state, prefix, client: self.clone() }), seen: 0 };
+        let mut mirror =
+            Mirror { handle: Arc::new(Handle { state, prefix: prefix.clone(), client: self.clone() }), seen: 0 };
         let Settings { timeout, endpoints, .. } = &self.shared.settings;
-        let Some(first) = unless(self.sleep(*timeout), mirror.changed()).await else {
-            mirror.read()?;
-            let prefix = Text(&mirror.handle.prefix);
-            let endpoints = endpoints.join(",");
-            return Err(Error::timed_out(format!(
-                "the keys under {prefix} have not arrived from {endpoints} within {timeout:?}"
-            )));
+        let late = || {
+            format!("the keys under {} have not arrived from {} within {timeout:?}", Text(&prefix), endpoints.join(","))
         };
-        first.map(|()| mirror)
+        race(mirror.changed(), async { Err(self.watch_timeout(late).await) }).await?;
+        Ok(mirror)
     }
 }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use protocol::command::Operation;
@@ -11,7 +12,7 @@ use protocol::{ClusterId, Index};
 
 use super::entries::shared_keys;
 use super::keys::after;
-use super::{AsyncClient, AsyncLock, AsyncTransaction, Entries};
+use super::{AsyncClient, AsyncJob, AsyncLock, AsyncQueue, AsyncTransaction, Entries};
 use crate::clock::uptime;
 use crate::coordination::keys::is_held;
 use crate::coordination::safe_time::lost;
@@ -43,8 +44,23 @@ pub struct Draft {
     named: Arc<[Arc<[u8]>]>,
     read: Entries,
     writes: BTreeMap<Vec<u8>, Write>,
-    /// The keys and the tokens of the locks that must be held at the commit.
-    locks: Vec<(Vec<u8>, Index, ClusterId)>,
+    fences: Vec<Fence>,
+    /// The place of the next job that the closure pushes, among those with the same revision.
+    next_job: u64,
+}
+
+/// A lock, or the claim of a job, that must be held at the commit.
+struct Fence {
+    key: Vec<u8>,
+    token: Index,
+    cluster: ClusterId,
+    kind: FenceKind,
+}
+
+enum FenceKind {
+    Lock,
+    /// The flag tells the job's handle that the commit has finished the job.
+    Job(Arc<AtomicBool>),
 }
 
 /// The sum of a closure's writes of one key.
@@ -82,21 +98,25 @@ impl AsyncClient {
             let (read, cluster) = self.read_keys(&named).await?;
             let mut draft = Draft::new(&named, read);
             let result = change(&mut draft)?;
-            if draft.locks.iter().any(|(_, _, of_lock)| ![ClusterId(0), cluster].contains(of_lock)) {
-                return Err(lock_lost().into());
+            if let Some(foreign) = draft.fences.iter().find(|fence| ![ClusterId(0), cluster].contains(&fence.cluster)) {
+                return Err(foreign.lost().into());
             }
             // The revisions that were read mean nothing in another cluster.
             let client = self.bound_to(cluster);
             turn.record_writes(|key| draft.writes.contains_key(key));
-            // A closure that writes nothing has seen one revision, which needs no confirmation.
-            if draft.writes.is_empty() || draft.commit(client.transaction()).await?.held {
+            if draft.writes.is_empty() {
+                // The closure has seen one revision, which needs no confirmation. A lock that is held now was held then.
+                drop(turn);
+                draft.check_fences(&client).await?;
+                return Ok(result);
+            }
+            if draft.commit(client.transaction()).await?.held {
+                draft.mark_jobs_finished();
                 return Ok(result);
             }
             drop(turn);
-            // A lock never returns to its holder, so a later read shows whether another round is of any use.
-            if !draft.locks.is_empty() && !draft.fence(client.transaction()).await?.held {
-                return Err(lock_lost().into());
-            }
+            // A lock or a claim never returns to its holder, so a later read shows whether another round is of any use.
+            draft.check_fences(&client).await?;
             let round = uptime() - began;
             pause_max = (2 * pause_max).max(round).min(PAUSE_MAX);
             let pause = pause_max.mul_f64(f64::from(random() as u32) / f64::from(u32::MAX));
@@ -149,22 +169,100 @@ impl Draft {
         self.writes.insert(key.as_ref().to_vec(), Write::Remove);
     }
 
-    /// Commits the writes only if the lock or the leadership has not passed to another holder. Otherwise `modify` fails
-    /// with [`Reason::SessionExpired`](crate::Reason::SessionExpired), and nothing is written.
+    /// Requires that the lock or the leadership has not passed to another holder. Otherwise `modify` fails with
+    /// [`Reason::SessionExpired`](crate::Reason::SessionExpired), even if the closure writes nothing.
     pub fn if_held(&mut self, lock: &AsyncLock) {
-        self.locks.push((lock.key().to_vec(), lock.token(), lock.cluster()));
+        let key = lock.key().to_vec();
+        self.fences.push(Fence { key, token: lock.token(), cluster: lock.cluster(), kind: FenceKind::Lock });
+    }
+
+    /// Adds a job to a queue with the commit, and returns the job's key. The job comes after all that were pushed before
+    /// the call of `modify`, and after the closure's earlier ones. Each run of the closure gives it another key.
+    ///
+    /// ```no_run
+    /// # async fn example(kv: &raftkv_client::AsyncClient) -> Result<(), raftkv_client::Error> {
+    /// let shipping = kv.queue("shipping");
+    /// kv.modify(["orders/7"], |keys| {
+    ///     if keys.get("orders/7")?.is_none() {
+    ///         keys.update("orders/7", "paid");
+    ///         keys.push(&shipping, "orders/7");
+    ///     }
+    ///     Ok(())
+    /// })
+    /// .await
+    /// # }
+    /// ```
+    pub fn push(&mut self, queue: &AsyncQueue, value: impl AsRef<[u8]>) -> Vec<u8> {
+        let key = queue.name().new_job_key(self.read.revision, self.next_job);
+        self.next_job += 1;
+        self.update(&key, value);
+        key
+    }
+
+    /// Removes a job from its queue with the commit, so that the closure's writes happen once, however often the job
+    /// runs. If the worker no longer holds the job, `modify` fails with
+    /// [`Reason::SessionExpired`](crate::Reason::SessionExpired), and nothing is written.
+    ///
+    /// Drop the job after `modify`, whatever its result. That returns the job to the queue unless it was finished. After
+    /// an unknown outcome or a dropped future, either the commit or that return takes effect, but never both.
+    ///
+    /// ```no_run
+    /// # async fn example(kv: &raftkv_client::AsyncClient, job: raftkv_client::AsyncJob) -> Result<(), raftkv_client::Error> {
+    /// kv.modify([job.value()], |keys| {
+    ///     if keys.get(job.value())?.is_some() {
+    ///         keys.update(job.value(), "shipped");
+    ///     }
+    ///     keys.finish(&job);
+    ///     Ok(())
+    /// })
+    /// .await
+    /// # }
+    /// ```
+    pub fn finish(&mut self, job: &AsyncJob) {
+        self.remove(job.key());
+        self.remove(job.claim_key());
+        self.fences.push(Fence {
+            key: job.claim_key().to_vec(),
+            token: job.token(),
+            cluster: job.lease().client().cluster,
+            kind: FenceKind::Job(Arc::clone(&job.is_finished)),
+        });
     }
 
     fn new(named: &Arc<[Arc<[u8]>]>, read: Entries) -> Self {
-        Self { named: Arc::clone(named), read, writes: BTreeMap::new(), locks: Vec::new() }
+        // Other producers may read the same revision, so the places begin at random. Half the range is left for counting.
+        Self { named: Arc::clone(named), read, writes: BTreeMap::new(), fences: Vec::new(), next_job: random() / 2 }
     }
 
-    fn fence(&self, transaction: AsyncTransaction) -> AsyncTransaction {
-        self.locks.iter().fold(transaction, |transaction, (key, token, _)| transaction.condition(is_held(key, *token)))
+    /// Fails if a lock or a job is lost.
+    async fn check_fences(&self, client: &AsyncClient) -> Result<(), Error> {
+        if self.fences.is_empty() {
+            return Ok(());
+        }
+        let held = client.get_many(self.fences.iter().map(|fence| &fence.key)).await?;
+        for fence in &self.fences {
+            let token = held.get(&fence.key).map(|entry| entry.create_revision);
+            if token != Some(fence.token) {
+                return Err(fence.lost());
+            }
+        }
+        Ok(())
+    }
+
+    fn mark_jobs_finished(&self) {
+        for fence in &self.fences {
+            if let FenceKind::Job(is_finished) = &fence.kind {
+                is_finished.store(true, Ordering::Relaxed);
+            }
+        }
     }
 
     fn commit(&self, transaction: AsyncTransaction) -> AsyncTransaction {
-        let guarded = self.named.iter().fold(self.fence(transaction), |transaction, key| match self.read.get(key) {
+        let fenced = self
+            .fences
+            .iter()
+            .fold(transaction, |transaction, fence| transaction.condition(is_held(&fence.key, fence.token)));
+        let guarded = self.named.iter().fold(fenced, |transaction, key| match self.read.get(key) {
             Some(entry) => transaction.if_unchanged(key, entry.revision),
             None => transaction.if_missing(key),
         });
@@ -184,6 +282,18 @@ impl Draft {
         Error::timed_out(format!(
             "other writes kept changing {first}{others} until the timeout; nothing was written, so try again"
         ))
+    }
+}
+
+impl Fence {
+    fn lost(&self) -> Error {
+        match self.kind {
+            FenceKind::Lock => lock_lost(),
+            FenceKind::Job(_) => {
+                let message = "the job is finished already, or was lost with its lease, so nothing was written";
+                Error { message: message.to_owned(), ..lost() }
+            }
+        }
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::future::Future;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -73,6 +74,8 @@ pub struct AsyncJob {
     claim: LeasedKey,
     token: Index,
     value: Vec<u8>,
+    /// Whether a commit of `modify`, which only borrows the job, has finished it.
+    pub(super) is_finished: Arc<AtomicBool>,
 }
 
 /// The result of one look at the queue.
@@ -98,6 +101,7 @@ impl AsyncClient {
 
 impl AsyncQueue {
     /// Adds a job after all jobs that were pushed before this call, and returns the job's key.
+    /// [`Draft::push`](crate::Draft::push) adds one together with other writes.
     pub async fn push(&self, value: impl AsRef<[u8]>) -> Result<Vec<u8>, Error> {
         self.name.push(&mut self.client.clone(), value.as_ref()).await
     }
@@ -124,6 +128,10 @@ impl AsyncQueue {
     /// Like [`Self::claim`], but returns `None` instead of waiting if no job is free.
     pub async fn try_claim(&self, lease: &AsyncLease) -> Result<Option<AsyncJob>, Error> {
         self.claim_until(lease, Duration::ZERO).await
+    }
+
+    pub(super) fn name(&self) -> &QueueName {
+        &self.name
     }
 
     pub(crate) fn client(&self) -> &AsyncClient {
@@ -183,7 +191,15 @@ impl AsyncQueue {
         lock(&self.spread).won(uptime() - began);
         lock(&self.returned).claimed(&id);
         let key = self.name.job_key(&id);
-        Ok(Round::Claimed(AsyncJob { queue: self.clone(), id: Some(id), key, claim, token, value: offer.value }))
+        Ok(Round::Claimed(AsyncJob {
+            queue: self.clone(),
+            id: Some(id),
+            key,
+            claim,
+            token,
+            value: offer.value,
+            is_finished: Arc::default(),
+        }))
     }
 }
 
@@ -218,7 +234,7 @@ impl AsyncJob {
     /// result of a job is therefore written once, however often the job runs. It must have no `otherwise` steps.
     ///
     /// Also returns `false` if a condition of `result` does not hold. Nothing is written then, and the job returns to the
-    /// queue.
+    /// queue. For a result that depends on other keys, use [`Draft::finish`](crate::Draft::finish).
     pub async fn finish_with(mut self, mut result: AsyncTransaction) -> Result<bool, Error> {
         self.remove(result.built()?).await
     }
@@ -226,6 +242,10 @@ impl AsyncJob {
     /// Returns the job to the queue, and waits until other workers can claim it.
     pub async fn release(mut self) -> Result<(), Error> {
         self.give_back().await
+    }
+
+    pub(super) fn claim_key(&self) -> &[u8] {
+        self.claim.key()
     }
 
     pub(crate) fn lease(&self) -> &AsyncLease {
@@ -237,8 +257,7 @@ impl AsyncJob {
         let is_finished = claims::finish(&mut client, &self.key, self.claim.key(), self.token, result).await?;
         // If one of the result's own conditions may have failed, the claim may still exist.
         if is_finished || result.conditions().next().is_none() {
-            self.id = None;
-            self.claim.forget();
+            self.forget();
         }
         Ok(is_finished)
     }
@@ -248,7 +267,17 @@ impl AsyncJob {
         self.claim.remove().await
     }
 
+    /// Records that the claim is gone, so that there is nothing to return.
+    fn forget(&mut self) {
+        self.id = None;
+        self.claim.forget();
+    }
+
+    /// Counts the job as returned, unless it was finished.
     fn count_return(&mut self) {
+        if self.is_finished.load(Ordering::Relaxed) {
+            self.forget();
+        }
         if let Some(id) = self.id.take() {
             lock(&self.queue.returned).returned(id, uptime());
         }

@@ -5,6 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use log::Level;
 use protocol::Index;
 use protocol::reply::Reason;
 use protocol::transaction::{Expiry, StepResult};
@@ -135,9 +136,15 @@ impl Registrar {
     /// Puts the key back each time that it is gone, until that fails.
     async fn keep(&self, lease: &AsyncLease) -> Result<Infallible, Error> {
         let mut backoff = Backoff::new();
+        let mut is_reported = false;
         loop {
             let revision = self.acquire(lease).await?;
-            self.changed_after(lease, revision).await?;
+            // A refused watch is no reason to give up the key. The rounds then look at it themselves.
+            if let Err(error) = self.changed_after(lease, revision).await {
+                let level = if is_reported { Level::Debug } else { Level::Warn };
+                log::log!(level, "cannot watch the registered key {}: {error}", Text(&self.key));
+                is_reported = true;
+            }
             // Another program may remove the key each time that it appears.
             backoff.pause(&self.client).await;
         }

@@ -28,9 +28,20 @@ impl AsyncClient {
     /// behave as usual.
     ///
     /// A write that may have been executed is repeated under the same number, so it is executed once and returns its
-    /// own result. It fails with an unknown outcome only if it can no longer be settled: its session has forgotten it,
-    /// as after five minutes without contact, or the client has lost its access, has been closed or has no
-    /// [sessions](crate::Settings::sessions). Dropping a call's future ends its attempts.
+    /// own result. Dropping a call's future ends its attempts.
+    ///
+    /// A write fails with an unknown outcome only if it can no longer be settled, and is then never sent anew. That
+    /// happens if the client has lost its access, has been closed or has no [sessions](crate::Settings::sessions), and
+    /// at these limits, which [`Self::settle`] has too:
+    ///
+    /// * Sessions and leases belong to their cluster. If a new or restored cluster takes its place, the client opens a
+    ///   new session there, and its leases are lost.
+    /// * The cluster keeps a session for five minutes after its last use. Time without a leader does not count, so this
+    ///   concerns a client that is cut off or paused.
+    /// * A session keeps 256 results. Before later writes would displace an unknown outcome, the client gives them
+    ///   another session. The old one stays until its writes have their results, or for those five minutes if one was
+    ///   dropped or has returned an unknown outcome. A client has up to 16 sessions, and an outage takes one. If all are
+    ///   taken, writes go on in the newest, which can then settle only its last 256.
     ///
     /// ```no_run
     /// # async fn example(kv: &raftkv_client::AsyncClient) -> Result<(), raftkv_client::Error> {

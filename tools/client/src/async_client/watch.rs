@@ -8,13 +8,14 @@ use std::task::{Context, Poll};
 use futures_core::Stream;
 use protocol::Index;
 use protocol::keys::prefix_end;
-use protocol::reply::{Effect, Status};
+use protocol::request::Request;
 use protocol::watch::Start;
 
 use super::AsyncClient;
 use crate::background::{Reader, Subscription, race};
+use crate::caller::Call;
 use crate::coordination::POLL_INTERVAL;
-use crate::error::{Cause, Error};
+use crate::error::Error;
 use crate::scan::key_after;
 use crate::watch::{Event, WatchOptions};
 
@@ -24,7 +25,7 @@ use crate::watch::{Event, WatchOptions};
 /// begun. [`Event::Complete`] follows each group of events; an idle watch delivers nothing.
 ///
 /// The watch outlasts failed and restarted nodes, and waits while none is reachable. A watch that is not read delays
-/// nothing else: it pauses, and later resumes where it stopped. If the node no longer has those changes, the watch
+/// nothing else: it pauses once 1 MiB of events wait, and later resumes where it stopped. If the node no longer has those changes, the watch
 /// delivers another reset. It ends with an error only if no node will serve it, as when the user lacks the permission.
 ///
 /// If the client has never reached a node, its endpoints may be wrong. The watch then delivers one error after the
@@ -75,6 +76,23 @@ impl AsyncClient {
         AsyncWatch { subscription: None, client: self.clone(), options, reader: Reader::Client }
     }
 
+    /// Returns the watch that a blocking [`Watch`](crate::Watch) wraps.
+    pub(crate) fn watch_for_blocking(&self, options: WatchOptions) -> AsyncWatch {
+        AsyncWatch { reader: Reader::Blocking, ..self.watch_with(options) }
+    }
+
+    /// Ends after the client's timeout, with the error for a watch that has not begun by then. A watch waits for a node
+    /// without failing, so a read finds out why none answers. If that read succeeds, the error has `message`.
+    pub(super) async fn watch_timeout(&self, message: impl FnOnce() -> String) -> Error {
+        let timeout = self.sleep(self.shared.settings.timeout);
+        // This is the cheapest read that needs a majority and no permission.
+        match self.call_once(Request::History, Call::default(), |_| ()).await {
+            Err(error) if error.is_transient() => return error,
+            _ => timeout.await,
+        }
+        Error::timed_out(message())
+    }
+
     /// Waits until a key of the range may have changed since the start of `options`.
     pub(super) async fn wait_for_change(&self, options: WatchOptions) -> Result<(), Error> {
         let mut watch = self.watch_with(options);
@@ -114,10 +132,7 @@ impl AsyncWatch {
     pub async fn from_now(self) -> Result<Self, Error> {
         let client = self.client.clone();
         let mut watch = self.with(|options| options.start = Start::Now);
-        let timeout = async {
-            client.sleep(client.shared.settings.timeout).await;
-            Err(Error::new(Status::NotExecuted, Effect::None, Cause::Deadline, String::new()))
-        };
+        let timeout = async { Err(client.watch_timeout(|| "no node has begun the watch in time".to_owned()).await) };
         race(poll_fn(|context| watch.subscription().poll_begun(context)), timeout).await?;
         Ok(watch)
     }
@@ -125,6 +140,10 @@ impl AsyncWatch {
     /// Returns the next event, or `None` after the error that has ended the watch. No event is lost if this future is dropped.
     pub async fn next(&mut self) -> Option<Result<Event, Error>> {
         poll_fn(|context| self.subscription().poll_next(context)).await
+    }
+
+    pub(crate) fn client(&self) -> &AsyncClient {
+        &self.client
     }
 
     /// Changes the options. A watch that has already been read begins again.

@@ -2,6 +2,7 @@
 
 use std::io::ErrorKind;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::Waker;
 use std::time::Duration;
 
@@ -219,7 +220,8 @@ impl EventLoop {
             self.submit(Submitted::own(Request::Status, Call::default()));
         }
         let registry = self.poll.registry();
-        let has_reached = self.drivers.iter().any(Driver::has_reached);
+        let has_reached = self.drivers.iter().any(Driver::has_reached) || self.watches.has_reached();
+        self.calls.background.has_reached.store(has_reached, Ordering::Relaxed);
         let mut timeout = self.watches.advance(now, has_reached, registry, &mut self.calls.wakers);
         for (lane, driver) in LANES.into_iter().zip(&mut self.drivers) {
             driver.tick(registry);

@@ -23,7 +23,10 @@ pub(crate) struct Subscription {
 }
 
 /// The thread's end of a watch. Dropping it ends the subscription with an error.
-pub(super) struct Feed(Arc<Mutex<Unread>>);
+pub(super) struct Feed {
+    unread: Arc<Mutex<Unread>>,
+    pub(super) reader: Reader,
+}
 
 /// The reader of a watch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,6 +35,8 @@ pub(crate) enum Reader {
     Program,
     /// The client itself, such as a lock's waiter.
     Client,
+    /// A blocking [`Watch`](crate::Watch), which gets an error for each failure and the progress of an idle watch too.
+    Blocking,
 }
 
 #[derive(Default)]
@@ -46,10 +51,12 @@ struct Unread {
     has_ended: bool,
     /// The error that has ended the watch, until it is delivered.
     error: Option<Error>,
-    /// Whether the reader is still to get an error if the client has never reached a node.
-    wants_unreached: bool,
-    /// That error, until it is delivered or events arrive. The watch goes on after it.
-    unreached: Option<Error>,
+    /// An error after which the watch goes on, until it is delivered or events arrive.
+    outage: Option<Error>,
+    /// Whether any such error has been reported.
+    has_reported_outage: bool,
+    /// Whether the thread waits for [`Command::Resume`] after an error.
+    is_interrupted: bool,
     waker: Option<Waker>,
 }
 
@@ -57,13 +64,13 @@ impl Background {
     pub(crate) fn subscribe(&self, options: WatchOptions, cluster: ClusterId, reader: Reader) -> Subscription {
         static LAST_ID: AtomicU64 = AtomicU64::new(0);
         let id = WatchId(LAST_ID.fetch_add(1, Ordering::Relaxed));
-        let unread = Arc::new(Mutex::new(Unread { wants_unreached: reader == Reader::Program, ..Unread::default() }));
-        let feed = Feed(Arc::clone(&unread));
+        let unread = Arc::default();
+        let feed = Feed { unread: Arc::clone(&unread), reader };
         // An oversized frame would make the node close the connection, which other watches share.
         if options.from.len() + options.to.len() > WATCH_BOUNDS_BYTES_MAX {
             feed.fail(Error::invalid("the key, prefix or range of the watch is longer than any key"));
         } else {
-            self.inbox.send(Message::Watch(Command::Start(id, Cursor::in_cluster(options, cluster), feed)));
+            self.inbox.send(Message::Watch(Command::Start(id, Cursor::new(options, cluster), feed)));
         }
         Subscription { id, unread, inbox: Arc::clone(&self.inbox) }
     }
@@ -78,9 +85,6 @@ impl Subscription {
             Some(_) => {}
             None if unread.has_ended => return Poll::Ready(unread.error.take().map_or(Ok(()), Err)),
             None => {
-                if let Some(error) = unread.unreached.take() {
-                    return Poll::Ready(Err(error));
-                }
                 unread.waker = Some(context.waker().clone());
                 return Poll::Pending;
             }
@@ -99,12 +103,17 @@ impl Subscription {
             if unread.has_ended {
                 return Poll::Ready(unread.error.take().map(Err));
             }
-            if let Some(error) = unread.unreached.take() {
+            if let Some(error) = unread.outage.take() {
                 return Poll::Ready(Some(Err(error)));
             }
             // A burst must not keep its memory for the life of the watch.
             unread.events.shrink_to(8);
             unread.waker = Some(context.waker().clone());
+            let was_interrupted = std::mem::take(&mut unread.is_interrupted);
+            drop(unread);
+            if was_interrupted {
+                self.inbox.send(Message::Watch(Command::Resume(self.id)));
+            }
             return Poll::Pending;
         };
         unread.bytes -= size(&event);
@@ -127,8 +136,8 @@ impl Feed {
     /// Moves `events` to the subscription. Returns whether it is full, so that the watch must pause until it is resumed.
     pub(super) fn deliver(&self, events: &mut VecDeque<Event>, wakers: &mut Vec<Waker>) -> bool {
         let bytes: usize = events.iter().map(size).sum();
-        let mut unread = lock(&self.0);
-        unread.unreached = None;
+        let mut unread = lock(&self.unread);
+        unread.outage = None;
         unread.events.append(events);
         unread.bytes += bytes;
         unread.is_full = unread.bytes >= UNREAD_BYTES_MAX;
@@ -137,30 +146,44 @@ impl Feed {
     }
 
     pub(super) fn set_connected(&self, is_connected: bool, wakers: &mut Vec<Waker>) {
-        let mut unread = lock(&self.0);
+        let mut unread = lock(&self.unread);
         if std::mem::replace(&mut unread.is_connected, is_connected) != is_connected {
             wakers.extend(unread.waker.take());
         }
     }
 
-    /// Reports to a program, once, that its client has never reached a node.
-    pub(super) fn report_unreached(&self, error: &Error, wakers: &mut Vec<Waker>) {
-        let mut unread = lock(&self.0);
-        if std::mem::take(&mut unread.wants_unreached) {
-            unread.unreached = Some(error.clone());
+    /// Reports that no node serves the watch for now, if the reader wants to know that.
+    pub(super) fn report_outage(&self, error: &Error, has_reached: bool, wakers: &mut Vec<Waker>) {
+        let mut unread = lock(&self.unread);
+        let is_wanted = match self.reader {
+            Reader::Program => !has_reached && !unread.has_reported_outage,
+            Reader::Client => false,
+            Reader::Blocking => true,
+        };
+        if is_wanted {
+            unread.outage = Some(error.clone());
+            unread.has_reported_outage = true;
             wakers.extend(unread.waker.take());
         }
     }
 
+    /// Reports an error, which follows the unread events. The watch pauses until it is read after that error.
+    pub(super) fn interrupt(&self, error: Error, wakers: &mut Vec<Waker>) {
+        let mut unread = lock(&self.unread);
+        unread.outage = Some(error);
+        unread.is_interrupted = true;
+        wakers.extend(unread.waker.take());
+    }
+
     /// Ends the subscription with an error, which follows the unread events.
     pub(super) fn fail(self, error: Error) {
-        lock(&self.0).error = Some(error);
+        lock(&self.unread).error = Some(error);
     }
 }
 
 impl Drop for Feed {
     fn drop(&mut self) {
-        let mut unread = lock(&self.0);
+        let mut unread = lock(&self.unread);
         unread.has_ended = true;
         unread.error.get_or_insert_with(|| stopped(Effect::None));
         let waker = unread.waker.take();

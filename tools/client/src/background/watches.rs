@@ -19,7 +19,7 @@ use protocol::{ClusterId, RequestId};
 use slab::Slab;
 
 use super::closed;
-use super::feed::Feed;
+use super::feed::{Feed, Reader};
 use crate::clock::uptime;
 use crate::driver::Driver;
 use crate::error::Error;
@@ -38,7 +38,7 @@ pub(super) struct WatchId(pub(super) u64);
 
 pub(super) enum Command {
     Start(WatchId, Cursor, Feed),
-    /// The task has read enough of a full watch.
+    /// The task has read enough of a full watch, or reads on after an interruption.
     Resume(WatchId),
     Stop(WatchId),
     /// The client has been closed, which ends all watches, now and from now on.
@@ -158,6 +158,10 @@ impl Watches {
         self.dialer.driver.learn_members(status);
     }
 
+    pub(super) fn has_reached(&self) -> bool {
+        self.dialer.driver.has_reached()
+    }
+
     pub(super) fn is_any_open(&self) -> bool {
         !self.connections.is_empty()
     }
@@ -167,7 +171,7 @@ impl Watches {
     }
 
     /// Reads events, places the waiting watches, and opens and closes connections. Returns the time until the next call.
-    /// `has_reached` says whether any other connection of the client has ever opened.
+    /// `has_reached` says whether any connection of the client has ever opened.
     pub(super) fn advance(
         &mut self,
         now: Duration,
@@ -207,11 +211,11 @@ impl Watches {
                 if !self.all.is_empty() && !std::mem::replace(&mut self.is_wait_logged, true) {
                     log::warn!("the watches are waiting for a node: {error}");
                 }
-                if !has_reached && !self.dialer.driver.has_reached() {
-                    self.all.values().for_each(|watch| watch.feed.report_unreached(&error, wakers));
+                for (_, id) in self.waiting.iter().flatten() {
+                    self.all[id].feed.report_outage(&error, has_reached, wakers);
                 }
             }
-            Some(Dialled::Refused(error)) => self.fail_waiting(&error),
+            Some(Dialled::Refused(error)) => self.fail_waiting(&error, wakers),
             None => {}
         }
     }
@@ -285,7 +289,7 @@ impl Watches {
                         if connection.sharing == Sharing::Reserved {
                             connection.sharing = Sharing::Open;
                         }
-                        self.fail(id, error);
+                        self.fail(id, error, wakers);
                     }
                 }
             }
@@ -340,14 +344,20 @@ impl Watches {
         Some(watch.feed)
     }
 
-    fn fail_waiting(&mut self, error: &Error) {
+    fn fail_waiting(&mut self, error: &Error, wakers: &mut Vec<Waker>) {
         for (_, id) in std::mem::take(&mut self.waiting).into_iter().flatten() {
-            self.fail(id, error.clone());
+            self.fail(id, error.clone(), wakers);
         }
     }
 
-    fn fail(&mut self, id: WatchId, error: Error) {
-        self.all.remove(&id).expect("a watch fails once").feed.fail(error);
+    /// Ends a watch that no node will serve. A blocking watch only pauses, because its next call tries again.
+    fn fail(&mut self, id: WatchId, error: Error, wakers: &mut Vec<Waker>) {
+        let watch = self.all.get_mut(&id).expect("a watch fails once");
+        if watch.feed.reader == Reader::Blocking {
+            watch.state = WatchState::Paused;
+            return watch.feed.interrupt(error, wakers);
+        }
+        self.all.remove(&id).expect("it was just found").feed.fail(error);
     }
 }
 
@@ -360,7 +370,8 @@ impl Watch {
             self.feed.set_connected(true, wakers);
         }
         // A node reports the progress of an idle watch every second, which is no reason to wake its task.
-        if self.is_complete && matches!(events.front(), Some(Event::Complete(_))) {
+        let is_progress = self.is_complete && matches!(events.front(), Some(Event::Complete(_)));
+        if is_progress && self.feed.reader != Reader::Blocking {
             events.pop_front();
         }
         let Some(last) = events.back() else { return false };

@@ -60,6 +60,12 @@ impl QueueName {
         self.key(JOBS, id)
     }
 
+    /// Returns the key of a job whose producer has read `revision`. It sorts after all jobs that existed then, and by
+    /// `place` among those with the same revision.
+    pub(crate) fn new_job_key(&self, revision: Index, place: u64) -> Vec<u8> {
+        self.job_key(format!("{:020}-{place:016x}", revision.0).as_bytes())
+    }
+
     pub(crate) fn claim_key(&self, id: &[u8]) -> Vec<u8> {
         self.key(CLAIMS, id)
     }
@@ -75,7 +81,7 @@ impl QueueName {
         // Count an empty range to get the current revision: this is a linearizable read that needs no view.
         let nothing = ScanOptions { from: self.job_key(b""), to: self.job_key(&[0]), ..ScanOptions::default() };
         let (_, revision) = Pager::new(&mut *caller, nothing, None).count().await?;
-        let key = self.job_key(format!("{:020}-{:016x}", revision.0, random()).as_bytes());
+        let key = self.new_job_key(revision, random());
         caller.ask(Request::Write(Command::Put { key: &key, value }), Call::default(), |_| ()).await?;
         Ok(key)
     }

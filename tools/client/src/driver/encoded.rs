@@ -12,6 +12,10 @@ use crate::limits::FRAME_BYTES_MAX;
 use crate::machine::{EndpointId, Kind, Number, Pace};
 use crate::pipeline::Submission;
 
+/// How much earlier than the client's own deadline a node must answer a read, in milliseconds. The margin is capped at an eighth of the
+/// remaining time.
+const READ_ANSWER_MS: u32 = 50;
+
 /// An operation that is ready for [`Driver::submit`](super::Driver::submit). Any thread can prepare it.
 #[derive(Debug)]
 pub(crate) struct Encoded {
@@ -31,6 +35,18 @@ pub(super) struct Operation {
     pub(super) read_mode: ReadMode,
     pub(super) explain: bool,
     pub(super) scope: Scope,
+    is_read: bool,
+}
+
+impl Operation {
+    /// Returns the time that a node gets for an attempt, of the `deadline_ms` that the client has left.
+    pub(super) fn deadline_for_node(&self, deadline_ms: u32) -> u32 {
+        if !self.is_read {
+            return deadline_ms;
+        }
+        // A node without a leader holds a read until the deadline and then reports the reason. That reply must arrive in time.
+        (deadline_ms - READ_ANSWER_MS.min(deadline_ms / 8)).max(1)
+    }
 }
 
 impl Encoded {
@@ -49,9 +65,10 @@ impl Encoded {
         request.encode(&RequestHeader { read_mode, ..RequestHeader::default() }, &mut frame);
         let kind = kind_of(&request, repeatable);
         let pace = pace_of(&request, repeatable);
-        let is_cluster_read = kind == Kind::Read && request != Request::Status && read_mode != ReadMode::Local;
+        let is_read = kind == Kind::Read;
+        let is_cluster_read = is_read && request != Request::Status && read_mode != ReadMode::Local;
         let scope = if is_cluster_read || matches!(request, Request::Write(_)) { Scope::Data } else { Scope::Node };
-        let operation = Operation { frame, read_mode, explain, scope };
+        let operation = Operation { frame, read_mode, explain, scope, is_read };
         Self { operation, kind, pace, resumes: None, only, timeout }
     }
 

@@ -32,17 +32,9 @@ pub(crate) struct Cursor {
 }
 
 impl Cursor {
-    pub(crate) fn new(options: WatchOptions) -> Self {
-        Self::in_cluster(options, ClusterId(0))
-    }
-
-    /// Like [`Self::new`], for a start revision that belongs to `cluster`.
-    pub(crate) fn in_cluster(options: WatchOptions, cluster: ClusterId) -> Self {
+    /// Creates the cursor of a watch whose start revision belongs to `cluster`, or to any for the id 0.
+    pub(crate) fn new(options: WatchOptions, cluster: ClusterId) -> Self {
         Self { options, position: None, received: 0, repeated: 0, cluster }
-    }
-
-    pub(crate) fn position(&self) -> Option<Index> {
-        self.position
     }
 
     /// Returns whether the watch needs the range's current keys, which can be requested only as a whole.
@@ -51,7 +43,7 @@ impl Cursor {
     }
 
     /// Returns whether the watch has been served by another cluster than this one.
-    pub(crate) fn is_of_another(&self, cluster: ClusterId) -> bool {
+    fn is_of_another(&self, cluster: ClusterId) -> bool {
         ![ClusterId(0), cluster].contains(&self.cluster)
     }
 
@@ -149,7 +141,7 @@ mod tests {
 
     #[test]
     fn the_part_of_a_revision_that_arrived_before_a_reconnection_is_not_delivered_again() {
-        let mut watch = Cursor::new(WatchOptions::default());
+        let mut watch = Cursor::new(WatchOptions::default(), ClusterId(0));
         let mut events = VecDeque::new();
         let frame = |part, revision, keys: &'static [u8]| {
             let changes = keys.chunks(1).map(|key| Change { key, what: Happened::Removed(Index(9)) }).collect();
@@ -166,6 +158,6 @@ mod tests {
             _ => b'.',
         };
         assert_eq!(events.iter().map(short).collect::<Vec<_>>(), b".abcd.");
-        assert_eq!((watch.position(), watch.received), (Some(Index(9)), 0));
+        assert_eq!((watch.position, watch.received), (Some(Index(9)), 0));
     }
 }

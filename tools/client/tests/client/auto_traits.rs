@@ -1,4 +1,4 @@
-//! Auto traits are part of the public API, and adding a private field can remove them.
+//! The parts of the public API that its listing does not show. Adding a private field can remove an auto trait.
 
 use raftkv_client::*;
 
@@ -15,4 +15,12 @@ fn public_types_keep_their_auto_traits() {
     check!(Lease, Lock<'static>, Watch, Job<'static>, admin::Admin<'static>);
     check!(AsyncClient, AsyncLease, AsyncLock, AsyncElection, AsyncQueue, AsyncJob, AsyncWatch);
     check!(AsyncScan, AsyncTransaction, Leader, ConnectionState, Entries, Draft, Mirror, Registration);
+}
+
+/// This function compiles only if an ignored decision causes a warning.
+#[deny(unfulfilled_lint_expectations)]
+#[expect(unused_must_use)]
+async fn _an_ignored_decision_causes_a_warning(kv: &AsyncClient) -> Result<(), Error> {
+    kv.transaction().if_missing("key").put("key", "").await?;
+    Ok(())
 }

@@ -221,9 +221,12 @@ fn a_read_s_node_is_asked_to_answer_before_the_client_gives_up() {
         sender.send(incoming.header.deadline_ms).expect("the test listens");
         Some(reply(Status::NotFound, Reason::None, ReplyBody::Empty))
     });
-    client(vec![address], 8_000).get(b"k").expect("an answer: there is none");
-    let deadline_ms = receiver.recv().expect("it was asked");
-    assert!((1..=7_950).contains(&deadline_ms), "{deadline_ms} of 8000");
+    let mut client = client(vec![address], 8_000);
+    client.get(b"k").expect("an answer: there is none");
+    client.get_at(b"k", Index(1)).expect_err("the node refuses");
+    for deadline_ms in receiver.iter().take(2) {
+        assert!((1..=7_950).contains(&deadline_ms), "{deadline_ms} of 8000");
+    }
 }
 
 #[test]

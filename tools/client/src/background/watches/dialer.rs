@@ -99,8 +99,14 @@ impl Dialer {
                 self.back_off(now);
                 // The driver waits until its deadline while a node that has served before is merely unreachable.
                 let may_return = self.cluster != ClusterId(0) && now - asked >= self.driver.settings.timeout;
-                let tries_again = error.is_transient() || may_return;
-                return Some(if tries_again { Dialled::Unserved(error) } else { Dialled::Refused(error) });
+                return Some(if error.is_transient() {
+                    Dialled::Unserved(error)
+                } else if may_return {
+                    // Another node's denial must not make the reader give up.
+                    Dialled::Unserved(Error::unreachable(error.endpoint.as_deref().unwrap_or_default(), String::new()))
+                } else {
+                    Dialled::Refused(error)
+                });
             }
         };
         let link = self.driver.take_link(endpoint);

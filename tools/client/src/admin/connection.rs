@@ -1,4 +1,4 @@
-//! A blocking connection for watches and snapshot transfers. Handles the HELLO handshake, login and framing.
+//! A blocking connection for snapshot transfers. Handles the HELLO handshake, login and framing.
 #![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "this is where sockets and clocks are")]
 
 use std::io::{self, ErrorKind, Read as _, Write as _};
@@ -21,7 +21,7 @@ type Stream = Transport<Socket<TcpStream, UnixStream>>;
 
 /// An open connection. Protocol violations are reported as `InvalidData` errors.
 #[derive(Debug)]
-pub(crate) struct Connection {
+pub(super) struct Connection {
     stream: Stream,
     /// The read buffer. It keeps its length, so that it is not zeroed again for each read.
     input: Vec<u8>,
@@ -36,7 +36,7 @@ const READ_BYTES: usize = 64 * 1024;
 
 impl Connection {
     /// Connects and sends `hello`, then logs in if the node accepts the HELLO. `timeout` applies to each step and to every later write.
-    pub(crate) fn open(
+    pub(super) fn open(
         endpoint: &str,
         access: &Access,
         hello: &Hello,
@@ -73,13 +73,13 @@ impl Connection {
         Ok((connection, reply))
     }
 
-    pub(crate) fn send(&mut self, bytes: &[u8]) -> io::Result<()> {
+    pub(super) fn send(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.stream.write_all(bytes)?;
         self.stream.flush()
     }
 
     /// Returns the next frame. Fails with `TimedOut` if the frame is incomplete after `timeout`; a later call resumes reading it.
-    pub(crate) fn receive(&mut self, timeout: Duration) -> io::Result<Frame<'_>> {
+    fn receive(&mut self, timeout: Duration) -> io::Result<Frame<'_>> {
         self.wait(timeout)?;
         let split = frame::split(&self.input[..self.filled], FRAME_BYTES_MAX).map_err(invalid)?;
         let (frame, bytes) = split.ok_or_else(|| invalid("half a frame"))?;
@@ -88,7 +88,7 @@ impl Connection {
     }
 
     /// Like `receive`, but times out only if the node sends no bytes at all for the length of `timeout`.
-    pub(crate) fn receive_unless_silent(&mut self, timeout: Duration) -> io::Result<Frame<'_>> {
+    pub(super) fn receive_unless_silent(&mut self, timeout: Duration) -> io::Result<Frame<'_>> {
         let mut left = timeout;
         while let Err(error) = self.wait(left) {
             left = timeout.saturating_sub(self.silence());
@@ -100,7 +100,7 @@ impl Connection {
     }
 
     /// The time since the node last sent something.
-    pub(crate) fn silence(&self) -> Duration {
+    fn silence(&self) -> Duration {
         self.last_received.elapsed()
     }
 
