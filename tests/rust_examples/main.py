@@ -1,4 +1,4 @@
-"""Runs the Rust examples of the manual. Usage: main.py RAFTKV BUILD-DIRECTORY WORD"""
+"""Runs the Rust examples of the manual and of the crate. Usage: main.py RAFTKV BUILD-DIRECTORY WORD"""
 
 import os
 import re
@@ -11,7 +11,7 @@ import traceback
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from scenarios import SCENARIOS
+from scenarios import EXAMPLES, SCENARIOS
 from stage import Stage
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -25,9 +25,12 @@ def blocks(page, language):
 
 
 def examples():
-    """Returns each scenario's example. Fails unless the pages' examples and the scenarios match one to one."""
+    """Returns each scenario's program. Fails unless the programs and the scenarios match one to one."""
     pages = [page for page in PAGES if "internals" not in page.parts]
-    left = [(page.relative_to(ROOT).as_posix(), code) for page in pages for code in blocks(page, "rust")]
+    # The other blocks are excerpts of the files, which tests/tidy checks.
+    programs = [(page, code) for page in pages for code in blocks(page, "rust") if "fn main" in code]
+    programs += [(file, file.read_text()) for file in (ROOT / EXAMPLES).glob("*.rs")]
+    left = [(path.relative_to(ROOT).as_posix(), code) for path, code in programs]
     found = {}
     for scenario, (page, words) in SCENARIOS.items():
         matches = [(own, code) for own, code in left if own == page and words in code]

@@ -11,10 +11,10 @@ from pathlib import Path
 from stage import DEADLINE_S, until
 
 RUST = "docs/clients/rust.md"
-RECIPES = "docs/clients/recipes.md"
+EXAMPLES = "tools/client/examples"
 ROUND = "one round of the leader's work"
 
-# Each scenario, with its example's page and some words that only this example has there.
+# Each scenario, with its example's page or file, and some words that only this example has there.
 SCENARIOS: dict[Callable, tuple[str, str]] = {}
 
 
@@ -24,6 +24,10 @@ def example(page, words):
         return scenario
 
     return register
+
+
+def example_file(name):
+    return example(f"{EXAMPLES}/{name}", "")
 
 
 def start_with_certificates(stage):
@@ -57,14 +61,14 @@ def program_of_the_readme(stage):
     assert [stage.start().exits() for _ in range(2)] == ["visit number 1\n", "visit number 2\n"]
 
 
-@example(RUST, "pki/ca.crt")
+@example_file("settings.rs")
 def own_settings(stage):
     start_with_certificates(stage)
     stage.start(RAFTKV_TLS_CA="").exits()
     assert stage.raftkv("--tls-cert", "pki/app1.crt", "get", "app1/port") == "80"
 
 
-@example(RUST, "if_unchanged")
+@example_file("publish.rs")
 def transaction_with_rivals(stage):
     stage.start_cluster(1)
     stage.raftkv("put", "draft", "news")
@@ -73,7 +77,7 @@ def transaction_with_rivals(stage):
     assert stage.raftkv("scan", "") == "published\tnews"
 
 
-@example(RUST, "fn transfer(")
+@example_file("transfer.rs")
 def transfers_with_rivals(stage):
     stage.start_cluster(1)
     stage.raftkv("put", "accounts/ann", '{"balance":100}')
@@ -84,7 +88,7 @@ def transfers_with_rivals(stage):
     assert "the value of `accounts/ann`" in stage.start().exits(1)
 
 
-@example(RUST, "until_settled()")
+@example_file("push.rs")
 def one_job_is_pushed_through_an_outage(stage):
     stage.start_cluster(1)
     stage.raftkv("dev", "kill", 0)
@@ -95,7 +99,7 @@ def one_job_is_pushed_through_an_outage(stage):
     assert stage.raftkv("scan", "reports/jobs/") == f"{pushed}\tdaily"
 
 
-@example(RUST, "json_values()")
+@example_file("discovery.rs")
 def discovery_outlasts_its_node(stage):
     stage.start_cluster(3)
     stage.raftkv("put", "web/a", '{"port": 80}')
@@ -106,7 +110,7 @@ def discovery_outlasts_its_node(stage):
     follower.prints("ports: [80, 81]")
 
 
-@example(RUST, "connection_state()")
+@example_file("health.rs")
 def health_and_shutdown(stage):
     stage.start_cluster(1)
     reporter = stage.start()
@@ -122,7 +126,7 @@ def health_and_shutdown(stage):
     assert not stage.keys("reporter/")
 
 
-@example(RUST, "deployer")
+@example_file("watch.rs")
 def lock_and_watch_outlast_the_leader(stage):
     leader = stage.start_cluster(3)["leader"]
     holder = stage.start(RAFTKV_ENDPOINTS=stage.endpoints[leader])
@@ -141,7 +145,7 @@ def lock_and_watch_outlast_the_leader(stage):
     assert not stage.keys("deployer/")
 
 
-@example(RUST, "tokio::test")
+@example_file("fixture.rs")
 def fixture(stage):
     command = ["cargo", "test", "--quiet", "--test", stage.name]
     done = subprocess.run(command, cwd=stage.project, capture_output=True, text=True)
@@ -188,7 +192,7 @@ def program_of_the_crate(stage):
     blocking_program(stage)
 
 
-@example(RECIPES, "backup(")
+@example_file("lock.rs")
 def lock_is_broken(stage):
     stage.start_cluster(1)
     first = stage.start()
@@ -216,7 +220,7 @@ def replace_leader(stage):
     return first, second
 
 
-@example(RECIPES, "schedule()")
+@example_file("election.rs")
 def election_loses_its_key_and_its_majority(stage):
     stage.start_cluster(3)
     first, second = replace_leader(stage)
@@ -228,13 +232,13 @@ def election_loses_its_key_and_its_majority(stage):
     until("one leads again", lambda: first.count(ROUND) + second.count(ROUND) > rounds)
 
 
-@example(RECIPES, "fn lead(")
+@example_file("blocking_election.rs")
 def blocking_election_loses_its_key(stage):
     stage.start_cluster(1)
     replace_leader(stage)[0].exits()
 
 
-@example(RECIPES, "kv.register(")
+@example_file("registry.rs")
 def registry_outlasts_an_outage(stage):
     stage.start_cluster(1)
     instance = stage.start()
@@ -257,7 +261,7 @@ def registry_outlasts_an_outage(stage):
     assert not stage.keys("web/")
 
 
-@example(RECIPES, "settings.read()")
+@example_file("configuration.rs")
 def configuration_outlasts_a_restart(stage):
     stage.start_cluster(1)
     stage.raftkv("put", "app/port", "8080")
@@ -269,7 +273,7 @@ def configuration_outlasts_a_restart(stage):
     follower.prints("using the port 80\n")
 
 
-@example(RECIPES, "fn follow(")
+@example_file("blocking_watch.rs")
 def blocking_watch_outlasts_a_restart(stage):
     stage.start_cluster(1)
     follower = stage.start()
@@ -281,7 +285,7 @@ def blocking_watch_outlasts_a_restart(stage):
     follower.prints("app/new is 2")
 
 
-@example(RECIPES, "fn resize(")
+@example_file("worker.rs")
 def queue_has_a_failing_job_a_dead_worker_and_an_outage(stage):
     stage.start_cluster(1)
     for number, order in enumerate(["broken", "a.png", "b.png"]):
@@ -298,3 +302,20 @@ def queue_has_a_failing_job_a_dead_worker_and_an_outage(stage):
     stage.raftkv("put", "images/jobs/3", "c.png")
     until("only the failing job is left", lambda: stage.keys("images/jobs/") == ["images/jobs/0"])
     assert stage.keys("resized/") == ["resized/a.png", "resized/b.png", "resized/c.png"]
+
+
+@example_file("orders.rs")
+def an_order_is_shipped_once_among_rivals(stage):
+    stage.start_cluster(1)
+    stage.raftkv("put", "stock", "5")
+    for rival in [stage.start() for _ in range(8)]:
+        rival.exits()
+    assert stage.raftkv("scan", "") == "orders/7\tshipped\nstock\t4"
+
+
+@example_file("reserve.rs")
+def seats_are_reserved_once_among_rivals(stage):
+    stage.start_cluster(1)
+    rivals = [stage.start() for _ in range(4)]
+    expected = ["all seats are taken\n", *(f"reserved; {left} left\n" for left in range(3))]
+    assert sorted(rival.exits() for rival in rivals) == expected

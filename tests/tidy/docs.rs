@@ -134,3 +134,20 @@ fn each_public_type_of_the_async_client_has_an_example() {
     }
     assert!(types >= 16, "found only {types} types");
 }
+
+/// `.ci/rust-examples` runs the whole programs of the pages, and the files of the examples.
+#[test]
+fn each_excerpt_of_rust_is_part_of_an_example() {
+    let unindented = |code: &str| Vec::from_iter(code.lines().map(str::trim_start)).join("\n");
+    let examples = files("rs").into_iter().filter(|(path, _)| path.starts_with(root().join("tools/client/examples")));
+    let examples = Vec::from_iter(examples.map(|(_, code)| unindented(&code)));
+    let mut excerpts = 0;
+    for (path, page) in files("md").iter().filter(|(path, _)| path.starts_with(root().join("docs/clients"))) {
+        let blocks = page.split("\n```").filter_map(|block| block.strip_prefix("rust\n"));
+        for excerpt in blocks.filter(|block| !block.contains("fn main")).map(unindented) {
+            assert!(examples.iter().any(|example| example.contains(&excerpt)), "{}:\n{excerpt}", path.display());
+            excerpts += 1;
+        }
+    }
+    assert!(excerpts > 10, "found only {excerpts} excerpts");
+}

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! raftkv dev start
-//! cargo run -p raftkv-client --example reserve -- 127.0.0.1:7400,127.0.0.1:7410,127.0.0.1:7420
+//! cargo run -p raftkv-client --example reserve
 //! ```
 
 use raftkv_client::{Client, Effect, Error, Fate, Index, More, Settings, Status};
@@ -38,8 +38,7 @@ pub fn reserve(client: &mut Client) -> Result<Option<u64>, Error> {
 }
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let endpoints = std::env::args().nth(1).unwrap_or_else(|| "127.0.0.1:7400".to_owned());
-    let mut client = Client::new(Settings::new(endpoints.split(',').map(str::to_owned).collect()))?;
+    let mut client = Client::new(Settings::from_env()?)?;
     match reserve(&mut client)? {
         Some(left) => println!("reserved; {left} left"),
         None => println!("all seats are taken"),
