@@ -54,6 +54,10 @@ pub const DISK_BYTES_PER_SYNC: u64 = 2 * SEGMENT_FILL_BYTES;
 /// Number of times a member may fetch the same snapshot from its first byte before the file is suspected of being damaged.
 pub const SNAPSHOT_FETCH_STARTS_MAX: u32 = 3;
 
+/// The highest term that a file may name. No cluster comes near it, and a node that began at the last term could never
+/// campaign.
+pub const TERM_MAX: u64 = u64::MAX / 2;
+
 // Snapshot files and restores.
 
 /// Bytes written to a snapshot file between two syncs of the file. Each such sync delays log syncs by a few milliseconds.

@@ -21,6 +21,7 @@ mod etcd;
 mod exactly_once;
 mod explain;
 mod floods;
+mod forged_files;
 mod forwarding;
 mod full_disk;
 mod harness;

@@ -3,6 +3,7 @@
 use std::mem;
 use std::sync::Arc;
 
+use base::limits::MEMBERS_MAX;
 use byteorder::{ByteOrder, LittleEndian};
 use bytes::Buf;
 use protocol::configuration::{Configuration, RECORDED_LEVEL};
@@ -477,8 +478,16 @@ fn header_bytes(fixed: &[u8]) -> usize {
     LittleEndian::read_u32(&fixed[12..]) as usize
 }
 
+/// Whether Raft can run with a stored configuration. It checks only those that it gets from peers.
+pub fn is_usable(configuration: &Configuration) -> bool {
+    configuration.is_valid() && configuration.places() <= MEMBERS_MAX
+}
+
 fn read_header(fixed: &[u8], identity: &[u8], configuration: &[u8]) -> Result<Header, Reason> {
     let identity = ClusterIdentity::decode(identity).map_err(|_| Reason::Field("cluster identity"))?;
+    if identity.members.len() > MEMBERS_MAX {
+        return Err(Reason::Field("cluster identity"));
+    }
     if identity.cluster.0 != LittleEndian::read_u64(&fixed[40..]) {
         return Err(Reason::Field("cluster"));
     }
@@ -488,7 +497,7 @@ fn read_header(fixed: &[u8], identity: &[u8], configuration: &[u8]) -> Result<He
     let configuration = match configuration {
         [] => None,
         bytes => {
-            let configuration = Configuration::decode(bytes).ok().filter(Configuration::is_valid);
+            let configuration = Configuration::decode(bytes).ok().filter(is_usable);
             Some(Arc::new(configuration.ok_or(Reason::Field("configuration"))?))
         }
     };

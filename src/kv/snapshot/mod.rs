@@ -109,7 +109,7 @@ use protocol::{ClusterId, Incarnation, NodeId, Position};
 
 use crate::{Features, Users};
 
-pub use decoder::{Decoder, Piece};
+pub use decoder::{Decoder, Piece, is_usable};
 pub use encoder::Encoder;
 pub use framing::Framing;
 pub use records::{Items, KeyChanges, SessionRecords};

@@ -14,7 +14,7 @@ use protocol::configuration::Configuration;
 use protocol::format::{ClusterIdentity, Member};
 use protocol::member_list::BackupMark;
 use protocol::pair::WITNESS_LEVEL;
-use protocol::{Chain, ClusterId, Entry, EntryId, Incarnation, Index, Position, Term};
+use protocol::{Chain, ClusterId, Entry, EntryId, Incarnation, Index, Position};
 
 use super::backup_file::{self, Part, Verified};
 use super::blocking_writer::BlockingWriter;
@@ -115,7 +115,7 @@ impl Backup {
     pub fn open(disk: &Disk, path: &Path) -> Result<Backup, SnapshotError> {
         let Verified { header, footer, stamps, log } = backup_file::read_file(disk, path, &mut |_| Ok(()))?;
         let EntryId { term, index } = log.map_or(header.position, |log| log.last).id;
-        if term == Term(0) || !(1..u64::MAX / 2).contains(&index.0) {
+        if !(1..=crate::limits::TERM_MAX).contains(&term.0) || !(1..u64::MAX / 2).contains(&index.0) {
             let damaged = Damaged { offset: 0, reason: Reason::Field("position") };
             return Err(SnapshotError::damaged(path, damaged));
         }

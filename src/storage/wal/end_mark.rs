@@ -40,6 +40,7 @@ use protocol::{Chain, EntryId, Index, Position, Term};
 use super::record::{FilePosition, Owner};
 use super::tip::Tip;
 use super::{Meta, WalError, segment};
+use crate::limits::TERM_MAX;
 
 pub(super) const NAME: &str = "log-end.mark";
 const MAGIC: u64 = u64::from_le_bytes(*b"RKVEND\r\n");
@@ -269,7 +270,7 @@ impl EndMark {
             commit: Commit { entry: committed, term_start, is_refusing: is_refusing == 1 },
             term: Term(own_term),
         };
-        is_own.then_some((mark, file))
+        (is_own && term <= TERM_MAX).then_some((mark, file))
     }
 }
 

@@ -24,21 +24,24 @@ pub(super) fn kept_mark(disk: &Disk, dir: &Path, owner: Owner) -> Result<Option<
     Ok(EndMark::read(disk, &dir.join(KEPT_MARK), owner)?.map(|(mark, _)| mark.last))
 }
 
+/// Whether the file of the kept mark exists, even if it is damaged.
+pub(super) fn has_kept_mark(disk: &Disk, dir: &Path) -> bool {
+    !disk.open_to_read(&dir.join(KEPT_MARK)).is_err_and(|error| error.kind() == ErrorKind::NotFound)
+}
+
 impl Wal {
     /// Reads the kept mark. A damaged one refuses the start, because nothing else knows what the node must not vote
     /// for.
     pub(super) fn read_kept_mark(&mut self, owner: Owner) -> Result<(), WalError> {
         self.kept_mark = kept_mark(&self.disk, &self.dir, owner)?;
-        let path = self.dir.join(KEPT_MARK);
-        let is_missing = || self.disk.open_to_read(&path).is_err_and(|error| error.kind() == ErrorKind::NotFound);
-        if self.kept_mark.is_some() || is_missing() {
+        if self.kept_mark.is_some() || !has_kept_mark(&self.disk, &self.dir) {
             return Ok(());
         }
         Err(WalError::refused(format!(
             "{} is damaged. This node runs on a copy that lacks writes, and that file kept it from voting for a log \
              without them. Remove the file once the other voters have a leader. If they cannot elect one, first run \
              `raftkv recover plan` on the directories of all members, then remove the file and follow that plan",
-            path.display()
+            self.dir.join(KEPT_MARK).display()
         )))
     }
 

@@ -21,11 +21,13 @@
 use std::path::{Path, PathBuf};
 
 use base::disk::{self, Disk, File};
+use base::limits::MEMBERS_MAX;
 use byteorder::{ByteOrder, LittleEndian};
 use protocol::format::{ClusterIdentity, HardState};
 use protocol::{Incarnation, NodeId, Term};
 
 use super::{Meta, WalError};
+use crate::limits::TERM_MAX;
 
 const NAMES: [&str; 2] = ["meta-a", "meta-b"];
 const UNFINISHED_NAME: &str = "meta-next.tmp";
@@ -244,6 +246,9 @@ fn decode(file: &[u8]) -> Result<(u64, Meta), &'static str> {
         }
         _ => return Err("the length of its cluster identity is wrong"),
     };
+    if identity.as_ref().is_some_and(|identity| identity.members.len() > MEMBERS_MAX) {
+        return Err("its cluster has too many members");
+    }
     let vote = match LittleEndian::read_u32(&bytes[56..]) {
         0 => None,
         _ => Some(NodeId(LittleEndian::read_u32(&bytes[60..]))),
@@ -253,6 +258,9 @@ fn decode(file: &[u8]) -> Result<(u64, Meta), &'static str> {
         vote,
         lease_span_us: LittleEndian::read_u64(&bytes[48..]),
     };
+    if hard_state.term.0 > TERM_MAX {
+        return Err("its term is impossible");
+    }
     let meta = Meta {
         node: NodeId(LittleEndian::read_u32(&bytes[20..])),
         incarnation: Incarnation(LittleEndian::read_u64(&bytes[32..])),

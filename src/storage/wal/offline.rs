@@ -134,7 +134,12 @@ impl OfflineDirectory {
         let Some(owner) = owner(&self.meta) else { return Ok(None) };
         let evidence = EndEvidence::read(&self.disk, &self.path, owner, None)?;
         let copied = evidence.mark.filter(|_| evidence.is_live_copy).map(|mark| mark.last);
-        let Some(mark) = copied.max(live_copy::kept_mark(&self.disk, &self.path, owner)?) else { return Ok(None) };
+        let mark = copied.max(live_copy::kept_mark(&self.disk, &self.path, owner)?);
+        // A damaged kept mark names no entry, but it still shows that the files are a copy.
+        if mark.is_none() && !live_copy::has_kept_mark(&self.disk, &self.path) {
+            return Ok(None);
+        }
+        let mark = mark.unwrap_or_default();
         match self.replay(owner, evidence.for_start(), snapshot) {
             Ok(log) => Ok(Some(CopyMark { mark, last: Some(log.last.id) })),
             Err(error) if error.is_loss() => Ok(Some(CopyMark { mark, last: None })),

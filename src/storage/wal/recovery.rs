@@ -10,7 +10,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use base::disk::Disk;
-use base::limits::MEMBERS_MAX;
 use bytes::Bytes;
 use protocol::command::Command;
 use protocol::configuration::Configuration;
@@ -337,8 +336,7 @@ impl Replay<'_> {
         if header.kind == EntryKind::Configuration {
             let configuration =
                 Configuration::decode(body).map_err(|error| segment.damaged(offset, error.to_string()))?;
-            // Raft relies on this, and checks it only for the entries that it gets from peers.
-            if !configuration.is_valid() || configuration.places() > MEMBERS_MAX {
+            if !kv::snapshot::is_usable(&configuration) {
                 return Err(segment.damaged(offset, format!("entry {index} has an invalid configuration")));
             }
             self.configurations.push((index, configuration));

@@ -165,6 +165,9 @@ impl Salvage {
         }
         let configuration = (header.kind == EntryKind::Configuration).then(|| Configuration::decode(body));
         let Ok(configuration) = configuration.transpose() else { return };
+        if !configuration.as_ref().is_none_or(kv::snapshot::is_usable) {
+            return;
+        }
         self.discard_from(index);
         self.last = header.position();
         self.entries.push(SalvagedEntry { segment: self.segments.len(), offset, position: self.last });

@@ -140,7 +140,8 @@ impl Formation {
         if self.is_damaged() && self.identity().is_none() {
             find(
                 Kind::Replacement,
-                "its data was damaged or outdated, and is set aside: the cluster's leader will send it a new copy",
+                "its data was damaged or outdated, and is set aside: the cluster's leader will send it a new copy. \
+                 If the other nodes cannot elect one, stop all nodes and run `raftkv recover plan`",
             );
         }
         findings.extend(self.blocker().cloned());

@@ -519,8 +519,8 @@ impl Formation {
             return Err("another cluster lists this node");
         }
         // An invalid identity must not be stored, because every restart would trust it.
-        if !Configuration::of(identity).is_valid() {
-            return Err("its member list is empty or unsorted, has a duplicate, or lacks a disk id");
+        if !kv::snapshot::is_usable(&Configuration::of(identity)) {
+            return Err("its member list is empty, too long or unsorted, has a duplicate, or lacks a disk id");
         }
         self.links.entry(envelope.from).and_modify(|link| link.cluster = identity.cluster);
         self.adopt(identity.clone());

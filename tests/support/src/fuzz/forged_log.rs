@@ -17,6 +17,7 @@ use base::limits::MEMBERS_MAX;
 use protocol::format::HardState;
 use protocol::{Entry, EntryId, EntryKind, Incarnation, Index, Position, Term};
 use raft::TermRun;
+use storage::limits::TERM_MAX;
 use storage::wal::{Recovered, Wal};
 
 use super::Input;
@@ -71,8 +72,6 @@ fn write_log(disk: &Disk, body: &[u8]) -> Incarnation {
 /// the mark's last entry, unless it is damaged.
 fn forge_mark(disk: &Disk, name: &str, incarnation: Incarnation, input: &mut Input<'_>) -> Option<EntryId> {
     let [segment, offset, term, index, chain, led] = std::array::from_fn(|_| input.number());
-    // A node stops by design when its terms run out, whichever of its files has named the last one.
-    let term = term.min(u64::MAX / 2);
     let magic = u64::from_le_bytes(*b"RKVEND\r\n");
     let mut page = Vec::new();
     append_with_checksum(&mut page, &[magic, CLUSTER.0, incarnation.0, segment, offset, term, index, chain, led]);
@@ -86,7 +85,8 @@ fn forge_mark(disk: &Disk, name: &str, incarnation: Incarnation, input: &mut Inp
     let path = Path::new(DIR).join(name);
     let _ = disk.unlink(&path);
     disk.create(&path).and_then(|file| file.write_at(0, &page)).expect("a virtual disk takes everything");
-    (damaged >= MARK_BYTES).then_some(EntryId { term: Term(term), index: Index(index) })
+    let is_intact = damaged >= MARK_BYTES && term <= TERM_MAX;
+    is_intact.then_some(EntryId { term: Term(term), index: Index(index) })
 }
 
 fn append_with_checksum(page: &mut Vec<u8>, words: &[u64]) {
