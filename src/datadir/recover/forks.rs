@@ -27,6 +27,8 @@ pub(super) struct Comparison {
     pub(super) uncompared: Vec<PathBuf>,
     /// The files that show a directory to be a copy. An outdated one makes a deposed leader's log look like a fork.
     pub(super) records: Vec<PathBuf>,
+    /// Nothing but those files suggests a fork.
+    pub(super) rests_on_records: bool,
 }
 
 impl Comparison {
@@ -141,7 +143,21 @@ pub(super) fn compare(best: &Survivor, survivors: &[Survivor]) -> Result<Compari
     if survivors.len() == 1 {
         return Ok(Comparison::default());
     }
-    let is_old_copy = |one: &Survivor| one.has_run_as_copy() || survivors.iter().any(|other| other.would_refuse(one));
+    let is_refused = |one: &Survivor| survivors.iter().any(|other| other.would_refuse(one));
+    let comparison = compare_given(best, survivors, |one| one.has_run_as_copy() || is_refused(one))?;
+    if comparison.branches.is_empty() || comparison.records.is_empty() {
+        return Ok(comparison);
+    }
+    let without_records = compare_given(best, survivors, is_refused)?;
+    Ok(Comparison { rests_on_records: without_records.branches.is_empty(), ..comparison })
+}
+
+/// Like [`compare`], given which directories count as old copies.
+fn compare_given(
+    best: &Survivor,
+    survivors: &[Survivor],
+    is_old_copy: impl Fn(&Survivor) -> bool,
+) -> Result<Comparison, RecoverError> {
     let read = survivors.iter().map(|one| History::read(one, is_old_copy(one)));
     let mut histories = read.collect::<Result<Vec<_>, _>>()?;
     histories.sort_by_key(|history| (Reverse(history.last().id), history.files.dir != best.dir));

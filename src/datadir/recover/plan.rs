@@ -303,15 +303,22 @@ impl Plan {
     }
 
     fn fork(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "\nThe histories have forked: a copy seems to have gone on without the newer data.")?;
+        let Comparison { branches, records, rests_on_records, .. } = &self.comparison;
+        if *rests_on_records {
+            writeln!(f, "\nThe histories differ. That is harmless if the copy named below had caught up before.")?;
+            writeln!(f, "Otherwise they have forked, because it has gone on without the newer data.")?;
+        } else {
+            writeln!(f, "\nThe histories have forked: a copy seems to have gone on without the newer data.")?;
+        }
         writeln!(f, "Writes may have been acknowledged in each history, and no choice keeps them all.")?;
         writeln!(f, "The most recent log is in {}, which does not make it the right one.", word(&self.choice))?;
         writeln!(f, "Do not start the nodes: that may discard either history.")?;
-        for record in &self.comparison.records {
+        for record in records {
             writeln!(f, "{} shows that a copy was started.", word(record))?;
-            writeln!(f, "If all members have run together since then, remove that file, and run this again.")?;
+            if *rests_on_records {
+                writeln!(f, "If all members have run together since then, remove that file, and run this again.")?;
+            }
         }
-        let branches = &self.comparison.branches;
         for kept in branches {
             writeln!(f, "\nTo keep the history of {}:", word(&kept.dir))?;
             writeln!(f, "  raftkv recover save {} recovered.snap", word(&kept.dir))?;

@@ -10,8 +10,8 @@ use protocol::format::{ClusterIdentity, HardState, Member};
 use protocol::pair::{WITNESS_LEVEL, Witness};
 use protocol::{ClusterId, Entry, EntryKind, Incarnation, Index, NodeId, Position, Term};
 use serde_json::json;
-use storage::snapshot;
 use storage::wal::{Options, Wal};
+use storage::{losses, snapshot};
 
 use super::plan::plan_on;
 use super::save::save_on;
@@ -164,6 +164,20 @@ fn a_term_with_two_leaders_is_a_fork_c283() {
     }
     let plan = plan_for([&[1, 2, 3], &[1, 2, 3], &[1, 2, 2]]);
     assert_eq!(plan.json()["forks"], json!([]), "they have parted within the term: {plan}");
+}
+
+/// The record may be from a start long ago, and the longer log may be a deposed leader's.
+#[test]
+fn a_fork_that_only_the_record_of_a_copy_suggests_is_not_called_certain_c283() {
+    let cases: [(&[u64], bool); 2] = [(&[1, 1, 1], false), (&[1, 1, 2], true)];
+    for (third, is_certain) in cases {
+        let (disk, dirs) = three_nodes([&[1, 2, 2], &[1, 2, 2], third]);
+        assert!(losses::record(&disk, &dirs[0], losses::Cause::Copy, Index(1), "it was a copy"));
+        let text = plan_on(&disk, &dirs).expect("all can be read").to_string();
+        assert!(text.contains("Do not start the nodes"), "{text}");
+        assert_eq!(text.contains("The histories have forked"), is_certain, "{text}");
+        assert_eq!(text.contains("remove that file"), !is_certain, "{text}");
+    }
 }
 
 /// Each directory's member list has a wrong disk id for the other node, so only the chosen directory counts as a surviving voter.
