@@ -3,6 +3,8 @@
 
 use std::collections::HashMap;
 use std::io::{self, ErrorKind};
+use std::mem::MaybeUninit;
+use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
@@ -75,7 +77,9 @@ impl CommandExecute for Host {
 
 fn run(program: &str, arguments: &[&str], time_max: Duration) -> io::Result<CommandOutput> {
     let deadline = Instant::now() + time_max;
-    let mut child = Command::new(program).args(arguments).stdin(Stdio::null()).stdout(Stdio::piped()).spawn()?;
+    let mut command = Command::new(program);
+    unblock_signals(&mut command);
+    let mut child = command.args(arguments).stdin(Stdio::null()).stdout(Stdio::piped()).spawn()?;
     let pipe = child.stdout.take().expect("the output is piped");
     // The program's own children may hold the pipe open, so the deadline also applies to the reader.
     let reader = std::thread::spawn(move || io::read_to_string(pipe));
@@ -89,6 +93,22 @@ fn run(program: &str, arguments: &[&str], time_max: Duration) -> io::Result<Comm
     child.kill()?;
     child.wait()?;
     Err(io::Error::new(ErrorKind::TimedOut, format!("it has not finished within {} s", time_max.as_secs())))
+}
+
+/// Lets Ctrl-C and a service manager stop the program. It would otherwise inherit the signals that raftkv has blocked.
+#[allow(unsafe_code, reason = "the standard library cannot set a child's signal mask")]
+fn unblock_signals(command: &mut Command) {
+    let unblock = || {
+        let mut none = MaybeUninit::<libc::sigset_t>::uninit();
+        // SAFETY: `sigemptyset` initialises the set, and both calls may be made between fork and exec.
+        unsafe {
+            libc::sigemptyset(none.as_mut_ptr());
+            libc::sigprocmask(libc::SIG_SETMASK, none.as_ptr(), std::ptr::null_mut());
+        }
+        Ok(())
+    };
+    // SAFETY: the closure allocates nothing and takes no lock.
+    unsafe { command.pre_exec(unblock) };
 }
 
 impl Sleep for Host {

@@ -8,7 +8,7 @@
 //! | AWS's variables and files | `host`, `files`, `profile` |
 //! | one request | `login` finds a key, `place` signs, `http` sends, and `replies` reads the answer |
 //! | the entry points | `bucket` with `retry`, and `witness` |
-#![forbid(unsafe_code)]
+#![deny(unsafe_code)]
 #![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "a client has clocks, threads and files")]
 
 mod bucket;

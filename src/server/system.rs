@@ -11,7 +11,7 @@ use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 
 use base::time::{Span, Time};
-use rustix::event::{PollFd, PollFlags, poll};
+use rustix::event::epoll;
 use rustix::io::retry_on_intr;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use rustix::rand::{GetRandomFlags, getrandom};
@@ -210,7 +210,9 @@ const CONTROL_SIGNALS: [libc::c_int; 3] = [libc::SIGTERM, libc::SIGINT, libc::SI
 /// [`exit_on_signals`] then acts on it.
 pub struct Signals {
     /// A `signalfd`, which is readable while one of the signals is pending. It is only polled.
-    arrivals: OwnedFd,
+    _arrivals: OwnedFd,
+    /// Polls that descriptor. Unlike `poll`, epoll also works after the limit on open files was lowered to 0.
+    poller: OwnedFd,
 }
 
 impl Signals {
@@ -225,10 +227,12 @@ impl Signals {
         }
         // SAFETY: the descriptor is open, and nothing else owns it.
         let arrivals = unsafe { OwnedFd::from_raw_fd(descriptor) };
+        let poller = epoll::create(epoll::CreateFlags::CLOEXEC)?;
+        epoll::add(&poller, &arrivals, epoll::EventData::new_u64(0), epoll::EventFlags::IN)?;
         change_mask(libc::SIG_BLOCK, &set);
         // SAFETY: the call takes no pointers, and no handler is installed for this signal.
         unsafe { libc::signal(libc::SIGPIPE, libc::SIG_IGN) };
-        Ok(Signals { arrivals })
+        Ok(Signals { _arrivals: arrivals, poller })
     }
 
     /// Starts a thread that never receives these signals. A thread that starts before [`Signals::block`] and may
@@ -244,8 +248,9 @@ impl Signals {
     /// Blocks until SIGTERM or SIGINT arrives, and returns that signal. Calls `on_hangup` for each SIGHUP in the meantime.
     pub fn wait_for_shutdown(&self, mut on_hangup: impl FnMut()) -> i32 {
         loop {
-            let mut polled = [PollFd::new(&self.arrivals, PollFlags::IN)];
-            retry_on_intr(|| poll(&mut polled, None)).expect("one open descriptor can be polled");
+            let mut events = [MaybeUninit::<epoll::Event>::uninit()];
+            let wait = || epoll::wait(&self.poller, &mut events, None).map(drop);
+            retry_on_intr(wait).expect("one open descriptor can be polled");
             // A restart cannot lose the effect of SIGHUP, because it also reads the settings and opens the server log.
             if is_pending(libc::SIGHUP) {
                 dequeue(libc::SIGHUP);

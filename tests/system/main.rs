@@ -53,6 +53,7 @@ mod rolled_back_majority;
 mod service;
 mod settings;
 mod shell;
+mod signals;
 mod snapshots;
 mod sole_member;
 mod stalls;

@@ -98,6 +98,7 @@ const UNSAFE: &[(&str, &str)] = &[
     ("src/base/seccomp.rs", "a child process that tries a call"),
     ("src/kv/", "the skip list"),
     ("src/storage/wal/segment.rs", "the mapped segment"),
+    ("src/s3/host.rs", "the signal mask of a child process"),
     ("src/server/system.rs", "signals, socket options"),
     ("src/server/logging/", "signals"),
     ("src/notation/environment.rs", "removing variables before there are threads"),

@@ -35,10 +35,13 @@ impl Signals {
         Ok(Signals { received })
     }
 
-    /// Blocks until SIGTERM or SIGINT arrives, and returns that signal. Calls `on_hangup` for each SIGHUP until then.
+    /// Blocks until SIGTERM or SIGINT arrives, and returns that signal. Until then, calls `on_hangup` after each SIGHUP,
+    /// but only once for all those that have arrived during the call before.
     pub(super) fn wait_for_shutdown(&self, mut on_hangup: impl FnMut()) -> i32 {
         loop {
-            match self.received.recv().expect("the thread runs until the process exits") {
+            let first = self.received.recv().expect("the thread runs until the process exits");
+            // A stop signal is the last one that is sent.
+            match self.received.try_iter().last().unwrap_or(first) {
                 Some(signal) => return signal,
                 None => on_hangup(),
             }
@@ -59,4 +62,25 @@ fn exit_without_waiting() -> ! {
         std::thread::sleep(LAST_LINE);
     }
     logging::exit_process_immediately(exit::OK)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn hangups_during_a_reload_cause_one_more_and_delay_no_stop() {
+        let (sender, received) = mpsc::channel();
+        sender.send(None).expect("it is open");
+        let mut reloads = 0;
+        let reload = || {
+            reloads += 1;
+            (0..100).for_each(|_| sender.send(None).expect("it is open"));
+            if reloads == 2 {
+                sender.send(Some(libc::SIGTERM)).expect("it is open");
+            }
+        };
+        assert_eq!(Signals { received }.wait_for_shutdown(reload), libc::SIGTERM);
+        assert_eq!(reloads, 2);
+    }
 }

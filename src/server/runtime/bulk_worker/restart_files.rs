@@ -47,10 +47,11 @@ impl RestartFileKeeper {
             self.due.map_or_else(|| restart_files.fill_holes(&self.disk), |_| Ok(()))
         });
         self.due = Some(now + if result.is_ok() { CHECK_INTERVAL } else { RETRY_INTERVAL });
-        let had_failed = std::mem::replace(&mut self.has_failed, result.is_err());
+        self.has_failed = result.is_err();
         match result {
             Ok(()) => cautions::clear(Caution::NoRestartFiles),
-            Err(_) if had_failed => {}
+            // A reload dismisses the warning, so it is raised again while its cause lasts.
+            Err(_) if cautions::is_raised(Caution::NoRestartFiles) => {}
             Err(error) => caution!(
                 NoRestartFiles,
                 "cannot allocate the standby files in the data directory: {error}. A start on a full disk may fail"
@@ -73,6 +74,10 @@ mod tests {
         let mut keeper = RestartFileKeeper { disk, reserve, restart_files, due: None, has_failed: false };
         std::fs::create_dir(&path).expect("the name is free");
         keeper.check_now(Time(0));
+        cautions::dismiss_all();
+        keeper.due = Some(Time(0));
+        keeper.check_if_due(Time(0));
+        assert!(cautions::is_raised(Caution::NoRestartFiles), "a reload hides a failure that lasts");
         std::fs::remove_dir(&path).expect("the check has failed on it");
         keeper.check_now(Time(0));
         assert!(!path.exists(), "a failed check is repeated at once");
