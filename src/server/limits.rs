@@ -129,7 +129,8 @@ pub const WITNESS_RACES: u32 = 200;
 pub const WITNESS_TURN_MS: u64 = 2_000;
 /// How often a leader looks whether it must set the witness of its setting, and how far the trials are.
 pub const WITNESS_SETTER_MS: u64 = 1_000;
-/// The pause after the first failure of that. It doubles with each further one, up to the maximum.
+/// The pause after the first failure of that. It doubles with each further one. The maximum holds only
+/// after an attempt without races.
 pub const WITNESS_RETRY_MS_MIN: u64 = 2_000;
 pub const WITNESS_RETRY_MS_MAX: u64 = 600_000;
 /// How long a voter that has ended its races looks for the other voters' objects.

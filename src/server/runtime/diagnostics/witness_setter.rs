@@ -36,6 +36,8 @@ enum Stage {
 struct Retry {
     /// The last failure. It stays a problem during the next attempt.
     failure: Option<Hindrance>,
+    /// The races that the voters have completed in the present attempt. Their objects stay if the key cannot delete.
+    races: u32,
     pause: Duration,
     not_before: Option<Instant>,
 }
@@ -143,6 +145,7 @@ impl WitnessSetter {
             return Ok(None);
         };
 
+        self.retry.races = report.nodes.values().flat_map(|node| &node.trial).map(|trial| trial.races).sum();
         if let Some((node, why)) = report.failure() {
             self.fail(Hindrance::Unusable { node, why });
         } else if report.have_all_passed() {
@@ -165,9 +168,12 @@ impl WitnessSetter {
 
 impl Retry {
     fn note_failure(&mut self, failure: Hindrance) {
-        let [shortest, longest] = [WITNESS_RETRY_MS_MIN, WITNESS_RETRY_MS_MAX].map(Duration::from_millis);
         self.failure = Some(failure);
-        self.pause = (2 * self.pause).clamp(shortest, longest);
+        self.pause = (2 * self.pause).max(Duration::from_millis(WITNESS_RETRY_MS_MIN));
+        // At a steady pace, the objects of the races would fill the bucket.
+        if self.races == 0 {
+            self.pause = self.pause.min(Duration::from_millis(WITNESS_RETRY_MS_MAX));
+        }
         self.not_before = Some(Instant::now() + self.pause);
     }
 }
@@ -211,5 +217,12 @@ mod tests {
             retry.pause.as_secs()
         });
         assert_eq!(pauses, [2, 4, 8, 16, 32, 64, 128, 256, 512, 600, 600]);
+    }
+
+    #[test]
+    fn attempts_that_leave_objects_become_ever_rarer() {
+        let mut retry = Retry { races: 200, ..Retry::default() };
+        (0..24).for_each(|_| retry.note_failure(Hindrance::NotCompleted));
+        assert!(retry.pause > Duration::from_secs(100 * 86_400), "{:?}", retry.pause);
     }
 }
