@@ -29,5 +29,5 @@ pub use probe::{CANNOT_COMMIT, HEALTHY, NO_LEADER, NO_SPACE, Probe, Question, Vi
 pub use revocations::Revoked;
 pub use settings::text_setting_counter;
 pub use summary::{Topic, summarise, topics};
-pub use voters::{Voters, impaired_counter, learner_counter};
+pub use voters::{Voters, impaired_counter, learner_counter, voters_of};
 pub use waiting_log::{LOG_WRITTEN_COUNTER, WaitingLog};

@@ -39,7 +39,7 @@ pub fn learner_counter(node: u32) -> String {
 }
 
 /// The voters among the members that a node lists.
-pub(crate) fn voters_of(status: &NodeStatus) -> Vec<u32> {
+pub fn voters_of(status: &NodeStatus) -> Vec<u32> {
     let votes = |id: &u32| status.counters.iter().all(|(name, _)| *name != learner_counter(*id));
     status.members.iter().map(|member| member.id.0).filter(votes).collect()
 }

@@ -119,13 +119,17 @@ impl<'c> Freezer<'c> {
 
     /// Returns the status of every member that has answered a step.
     pub(super) fn statuses(&mut self) -> Result<Vec<NodeStatus>, Report> {
-        let Statuses { replies } = self.ask(&Query::Statuses)?;
-        let statuses = Vec::from_iter(replies.iter().filter_map(toolkit::decode_status));
+        let statuses = self.answered_statuses()?;
         let mut silent = Vec::from_iter(self.known.members().keys().copied());
         silent.retain(|node| statuses.iter().all(|status| status.id.0 != *node));
         let missing =
             Vec::from_iter(silent.into_iter().map(|node| Missing { node, why: "it has sent no status".into() }));
         missing.is_empty().then_some(statuses).ok_or_else(|| lacking(&missing))
+    }
+
+    fn answered_statuses(&mut self) -> Result<Vec<NodeStatus>, Report> {
+        let Statuses { replies } = self.ask(&Query::Statuses)?;
+        Ok(Vec::from_iter(replies.iter().filter_map(toolkit::decode_status)))
     }
 
     fn ask<T: FromJson>(&mut self, query: &Query) -> Result<T, Report> {
@@ -207,15 +211,27 @@ impl<'c> Freezer<'c> {
         })
     }
 
-    /// Checks that nobody has ended the freeze meanwhile. A member that does not answer cannot have accepted a write
-    /// alone, unless it is the only one.
+    /// Checks that nobody has ended the freeze meanwhile. The members that do not answer cannot have accepted a write
+    /// among themselves, unless they are a majority of the voters.
     pub(super) fn confirm(&mut self, members: &FrozenMembers) -> Result<(), Report> {
         self.repeat(PATIENCE, |freezer| {
+            let statuses = freezer.answered_statuses()?;
             let freeze = freezer.step(FreezeStep::Look)?;
             members.check(&freeze)?;
-            (freeze.nodes.len() > freeze.missing.len()).then_some(()).ok_or_else(|| lacking(&freeze.missing))
+            if !has_majority(&freeze, &statuses) {
+                return Err(lacking(&freeze.missing));
+            }
+            Ok(())
         })
     }
+}
+
+/// Whether most voters have answered a step. The member with the newest state says who votes.
+fn has_majority(freeze: &Freeze, statuses: &[NodeStatus]) -> bool {
+    let Some(newest) = statuses.iter().max_by_key(|status| status.applied_index) else { return false };
+    let voters = health::voters_of(newest);
+    let answered = voters.iter().filter(|voter| freeze.nodes.contains_key(voter)).count();
+    2 * answered > voters.len()
 }
 
 fn may_pass(report: &Report) -> bool {
@@ -296,5 +312,31 @@ pub(super) fn cancel(client: &mut Client, globals: &Globals, found: InPlaceOfEtc
             let what = format!("the freeze has ended on the members that answered, and {outdated}. {}", report.what);
             Err(partly(what, Effect::Applied))
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::NodeId;
+    use protocol::reply::MemberStatus;
+
+    use super::*;
+
+    #[test]
+    fn learners_do_not_confirm_a_freeze_c314() {
+        let member = |id| MemberStatus {
+            id: NodeId(id),
+            client_address: String::new(),
+            peer_address: String::new(),
+            connected: true,
+        };
+        let counters = [3, 4].map(|learner| (health::learner_counter(learner), 1)).into();
+        let statuses = [NodeStatus { members: (0..5).map(member).collect(), counters, ..NodeStatus::default() }];
+        let is_confirmed_by = |answered: &[u32]| {
+            let nodes = answered.iter().map(|node| (*node, Default::default())).collect();
+            has_majority(&Freeze { nodes, missing: Vec::new() }, &statuses)
+        };
+        assert!(!is_confirmed_by(&[0, 3, 4]));
+        assert!(is_confirmed_by(&[0, 1]));
     }
 }
