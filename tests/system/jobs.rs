@@ -3,7 +3,7 @@
 use std::fs;
 use std::io::Write as _;
 use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Child, ChildStdin, Command, ExitStatus, Stdio};
 
 use testkit::wait_for;
 
@@ -187,22 +187,40 @@ fn ctrl_c_ends_a_waiter_and_a_holder_by_that_signal_c79() {
     assert_eq!(wait_exit(&mut start_interruptible(&cluster, "lock job", "exit 130")), Some(130));
 }
 
+/// Starts a script in a terminal. Its `raftkv VERB` runs a command that reads from the terminal, and then runs `job`.
+/// The script's next step writes the exit code to the file `next`. Returns the terminal and its keyboard.
+fn start_in_terminal(cluster: &Cluster, verb: &str, job: &str) -> (Killed, ChildStdin) {
+    let command = format!("{} --endpoints {} {verb} job", raftkv(), cluster.endpoints());
+    let line = format!("{command} -- sh -c 'read -r _ < /dev/tty; {job}'; echo $? > next");
+    let mut script = Command::new("env");
+    script.args(["--default-signal=INT", "script", "-qec", &line, "/dev/null"]).env("SHELL", "/bin/bash");
+    script.current_dir(&cluster.dir).stdin(Stdio::piped()).stdout(Stdio::null());
+    let mut terminal = Killed(script.spawn().expect("script runs"));
+    let mut keyboard = terminal.0.stdin.take().expect("a pipe");
+    keyboard.write_all(b"\n").expect("script reads");
+    (terminal, keyboard)
+}
+
 #[test]
 fn ctrl_c_stops_the_calling_script_also_while_the_command_has_the_terminal_c79() {
     let cluster = Cluster::start("terminal-interrupted", 1);
-    for verb in ["lock", "watch"] {
-        let job = format!("read -r _ < /dev/tty; echo 1 > {verb}; read -r _ < /dev/tty");
-        let line =
-            format!("{} --endpoints {} {verb} job -- sh -c '{job}'; echo 1 > next", raftkv(), cluster.endpoints());
-        let mut script = Command::new("env");
-        script.args(["--default-signal=INT", "script", "-qec", &line, "/dev/null"]).env("SHELL", "/bin/bash");
-        script.current_dir(&cluster.dir).stdin(Stdio::piped()).stdout(Stdio::null());
-        let mut terminal = Killed(script.spawn().expect("script runs"));
-        let mut keyboard = terminal.0.stdin.take().expect("a pipe");
-        keyboard.write_all(b"\n").expect("script reads");
-        wait_for_file(&cluster, verb);
+    for (verb, trap) in [("lock", ""), ("watch", ""), ("lock", "trap \"exit 130\" INT;")] {
+        let job = format!("{trap} echo 1 > waits; read -r _ < /dev/tty");
+        let (mut terminal, mut keyboard) = start_in_terminal(&cluster, verb, &job);
+        wait_for_file(&cluster, "waits");
         keyboard.write_all(b"\x03").expect("script reads");
-        assert_eq!(wait_exit(&mut terminal.0), Some(128 + libc::SIGINT), "{verb}");
+        assert_eq!(wait_exit(&mut terminal.0), Some(128 + libc::SIGINT), "{verb} {trap}");
         assert_eq!(read(&cluster, "next"), "");
+        fs::remove_file(cluster.dir.join("waits")).expect("it is there");
+    }
+}
+
+#[test]
+fn without_ctrl_c_a_command_that_has_the_terminal_stops_no_script_c79() {
+    let cluster = Cluster::start("terminal-uninterrupted", 1);
+    for job in ["kill -INT $$", "exit 130"] {
+        let (mut terminal, _keyboard) = start_in_terminal(&cluster, "lock", job);
+        assert_eq!(wait_exit(&mut terminal.0), Some(0), "{job}");
+        assert_eq!(read(&cluster, "next"), "130");
     }
 }

@@ -64,7 +64,7 @@ impl Signals {
         mask(libc::SIG_BLOCK, &set_of([SIGINT, SIGQUIT]));
     }
 
-    fn of(signals: impl IntoIterator<Item = c_int>) -> Self {
+    pub(super) fn of(signals: impl IntoIterator<Item = c_int>) -> Self {
         let set = set_of(signals);
         mask(libc::SIG_BLOCK, &set);
         Self { set, has_received_interrupt: AtomicBool::new(false) }
@@ -149,6 +149,11 @@ pub(crate) fn deliver(signal: c_int) {
     // SAFETY: the call takes a number and touches no memory.
     unsafe { libc::raise(signal) };
     mask(libc::SIG_SETMASK, &before);
+}
+
+/// Blocks every signal that can be blocked in this thread. Safe to call after a fork.
+pub(super) fn block_all() {
+    mask(libc::SIG_BLOCK, &set_of(1..=libc::SIGRTMAX()));
 }
 
 /// Runs `act` with one more signal blocked.

@@ -4,6 +4,7 @@
 //! foreground when it uses the terminal.
 
 mod guardian;
+mod sentinel;
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -21,6 +22,7 @@ use rustix::process::{self, Pid, Signal, WaitOptions};
 use crate::output::report::Report;
 use crate::process::signals::{self, Event, Signals};
 use guardian::Guardian;
+use sentinel::Sentinel;
 
 /// How long the command's process group has between SIGTERM and SIGKILL, after the lock is lost or raftkv itself is killed.
 pub(crate) const GRACE: Duration = Duration::from_secs(5);
@@ -43,6 +45,8 @@ pub(crate) struct Job<'a> {
     pub(crate) input: Option<ChildStdin>,
     /// The terminal, while the command's process group is in the foreground.
     terminal: Option<File>,
+    /// Runs from the first loan of the terminal until the command's own process exits.
+    sentinel: Option<Sentinel>,
 }
 
 impl<'a> Launcher<'a> {
@@ -75,7 +79,14 @@ impl<'a> Launcher<'a> {
         #[allow(clippy::zombie_processes, reason = "`Job::reap` waits for every child")]
         let mut child = self.guardian.spawn(command).map_err(|error| cannot_run(self.command, &error))?;
         let group = Pid::from_child(&child);
-        Ok(Job { guardian: &self.guardian, group, status: None, input: child.stdin.take(), terminal: None })
+        Ok(Job {
+            guardian: &self.guardian,
+            group,
+            status: None,
+            input: child.stdin.take(),
+            terminal: None,
+            sentinel: None,
+        })
     }
 }
 
@@ -132,9 +143,11 @@ impl Job<'_> {
 
     fn exited(&mut self, status: ExitStatus) {
         self.status = Some(status);
+        let has_got_interrupt = self.sentinel.take().is_some_and(Sentinel::stop);
+        let has_ended_by_interrupt = status.signal() == Some(SIGINT) || status.code() == Some(128 + SIGINT);
         // The terminal has sent Ctrl-C only to the command's group. Without the loan, it would have reached this
         // process and the script that has called it.
-        if status.signal() == Some(SIGINT) && self.terminal.is_some() {
+        if has_got_interrupt && has_ended_by_interrupt && self.terminal.is_some() {
             self.take_terminal_back();
             let _ = process::kill_current_process_group(Signal::INT);
         }
@@ -155,6 +168,10 @@ impl Job<'_> {
     /// Moves the group to the terminal's foreground. Returns false if this process is not in the foreground itself.
     fn lend_terminal(&mut self) -> bool {
         let Ok(terminal) = File::open("/dev/tty") else { return false };
+        // Once the command has exited, a sentinel would keep its group from becoming empty.
+        if self.sentinel.is_none() && self.status.is_none() {
+            self.sentinel = Sentinel::start(self.group).ok();
+        }
         let descriptor = terminal.as_raw_fd();
         let group = self.group.as_raw_nonzero().get();
         // A group outside this PID namespace has the id 0, which the calls of rustix cannot return.
