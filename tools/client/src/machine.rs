@@ -268,21 +268,30 @@ impl Machine {
     /// The command needs no retry, because an unused session expires anyway.
     pub fn close_session(&mut self) -> Option<(ConnectionId, RequestId, SessionName)> {
         let id = self.numbering.name().filter(|_| self.numbering.is_settled())?;
-        let closing = self.closing_of(id)?;
+        let closing = self.closing_at(self.endpoints.preferred(), id)?;
         self.numbering.lose(id);
         Some(closing)
     }
 
-    /// Like [`Self::close_session`], for a session that has been replaced. Its successor shows that a leader is known.
-    pub(crate) fn close_spent_session(&mut self) -> Option<(ConnectionId, RequestId, SessionName)> {
-        let id = self.spent.to_close.filter(|_| self.numbering.name().is_some())?;
-        let closing = self.closing_of(id)?;
+    /// Like [`Self::close_session`], for a session that has been given up. This waits until a leader is known, because
+    /// it has opened the successor, or has no place for that yet.
+    pub fn close_spent_session(&mut self) -> Option<(ConnectionId, RequestId, SessionName)> {
+        let id = self.spent.to_close?;
+        let leader = match self.unnumbered.front() {
+            _ if self.numbering.name().is_some() => self.endpoints.preferred(),
+            Some(write) if write.reason == Reason::Overload => write.endpoint?,
+            _ => return None,
+        };
+        let closing = self.closing_at(leader, id)?;
         self.spent.to_close = None;
         Some(closing)
     }
 
-    fn closing_of(&mut self, session: SessionName) -> Option<(ConnectionId, RequestId, SessionName)> {
-        let endpoint = self.endpoints.preferred();
+    fn closing_at(
+        &mut self,
+        endpoint: EndpointId,
+        session: SessionName,
+    ) -> Option<(ConnectionId, RequestId, SessionName)> {
         if self.endpoints.link(endpoint) != Link::Open {
             return None;
         }

@@ -439,6 +439,21 @@ fn refused_writes_put_no_number_beyond_the_reach_of_a_query_c361() {
 }
 
 #[test]
+fn a_spent_session_frees_its_place_in_a_full_table_for_its_successor_c361() {
+    let (mut rig, first) = Rig::open();
+    assert!(answered(&rig.reply(first, Status::Ok, Reason::None)));
+    for _ in 0..WINDOW {
+        let sent = write(&mut rig, 50);
+        assert!(answered(&rig.reply(sent, Status::NotExecuted, Reason::Frozen)));
+    }
+    let asked = own(&rig.submit(2, Kind::Write), Own::OpenSession);
+    assert_eq!(rig.machine.close_spent_session(), None, "no leader has answered");
+    rig.reply(asked, Status::NotExecuted, Reason::Overload);
+    let (connection, _, session) = rig.machine.close_spent_session().expect("the leader has no place");
+    assert_eq!((connection, session), (asked.connection, name(40)));
+}
+
+#[test]
 fn at_the_bound_on_sessions_writes_go_on_in_the_newest_until_an_older_one_expires_c361() {
     let mut rig = Rig::connected();
     let mut session = 0;
