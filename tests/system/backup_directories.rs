@@ -96,6 +96,18 @@ fn a_save_without_locks_touches_no_partial_file_of_another() {
 }
 
 #[test]
+fn a_save_to_a_directory_ends_although_every_lock_is_busy() {
+    if !have_strace() {
+        return;
+    }
+    let (cluster, dir, _) = with_backups("backups-busy-locks", &[]);
+    let mut save = failing(&cluster, "flock", "EAGAIN", &[], "snapshot save --to backups");
+    let mut save = Killed(save.stdout(Stdio::null()).spawn().expect("it runs"));
+    assert!(testkit::wait_for(LONG, "the save ends", || save.0.try_wait().expect("a child")).success());
+    assert_eq!(files_in(&dir).len(), 1);
+}
+
+#[test]
 fn only_an_unsupported_sync_of_the_directory_is_tolerated() {
     if !have_strace() {
         return;

@@ -11,6 +11,7 @@ use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use base::exit_code;
 use notation::LargeFile;
@@ -22,6 +23,8 @@ use crate::output::data;
 use crate::output::report::Report;
 
 pub(super) const PARTIAL: &str = ".partial";
+/// Ample time for another save to remove an abandoned file that it has locked.
+const REMOVAL_TIME: Duration = Duration::from_secs(1);
 
 /// An open backup destination.
 #[derive(Debug)]
@@ -89,8 +92,14 @@ impl Target {
             Err(error) if error.kind() == ErrorKind::AlreadyExists => return Ok(None),
             file => file.map_err(|error| not_written(&partial, &error))?,
         };
-        let is_free = match lock(&file, &partial) {
-            // The `--keep` of another save has taken the new file for an abandoned one, and removes it.
+        let mut locked = lock(&file, &partial);
+        // The `--keep` of another save may have taken the new file for an abandoned one, and then removes it at once.
+        // If the file stays, the file system calls every lock busy.
+        if matches!(locked, Ok(Lock::Busy)) {
+            std::thread::sleep(REMOVAL_TIME);
+            locked = is_named(&file, &partial).map(|stays| if stays { Lock::Unsupported } else { Lock::Gone });
+        }
+        let is_free = match locked {
             Ok(Lock::Busy | Lock::Gone) => return Ok(None),
             // Only the creator of the partial file renames it, so no other save can create `path` from now on.
             Ok(Lock::Taken | Lock::Unsupported) => path.try_exists().map(|exists| !exists),
@@ -215,9 +224,13 @@ fn lock(file: &File, path: &Path) -> io::Result<Lock> {
         Err(Errno::NOLCK | Errno::OPNOTSUPP | Errno::NOSYS) => return Ok(Lock::Unsupported),
         Err(error) => return Err(error.into()),
     }
+    Ok(if is_named(file, path)? { Lock::Taken } else { Lock::Gone })
+}
+
+/// Whether `path` still leads to `file`.
+fn is_named(file: &File, path: &Path) -> io::Result<bool> {
     let ours = file.metadata()?;
-    let is_named = std::fs::metadata(path).is_ok_and(|named| (named.dev(), named.ino()) == (ours.dev(), ours.ino()));
-    Ok(if is_named { Lock::Taken } else { Lock::Gone })
+    Ok(std::fs::metadata(path).is_ok_and(|named| (named.dev(), named.ino()) == (ours.dev(), ours.ino())))
 }
 
 /// Removes a partial file if its lock shows that no save is writing it.
