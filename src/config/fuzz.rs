@@ -34,11 +34,7 @@ fn has_archives(data: &[u8]) -> bool {
     };
     let Some(archives) = archives else { return false };
     assert!(archives.names.iter().all(|name| !name.is_empty() && !name.contains(',')), "{archives:?}");
-    // The name `[]` is printed as it is, and so reads as an empty list.
-    let may_read_as_list = archives.names.first().is_some_and(|name| name.starts_with('['));
-    if !may_read_as_list {
-        assert_eq!(Locations::read(&archives.show()).map(|again| again.names).as_ref(), Ok(&archives.names));
-    }
+    assert_eq!(Locations::read(&archives.show()).map(|again| again.names).as_ref(), Ok(&archives.names));
     archives.names.len() > 1
 }
 

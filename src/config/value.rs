@@ -166,7 +166,7 @@ impl Notation for Locations {
 
     fn show(&self) -> String {
         let joined = Names(self.names.clone()).show();
-        if Names::read(&joined).is_ok_and(|Names(names)| names == self.names) {
+        if Locations::read(&joined).is_ok_and(|read| read.names == self.names) {
             return joined;
         }
         let quoted = self.names.iter().map(|name| toml::Value::String(name.clone()).to_string());

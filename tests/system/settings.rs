@@ -221,6 +221,13 @@ fn the_name_of_an_archive_in_a_list_keeps_its_spaces() {
 }
 
 #[test]
+fn an_archive_that_is_named_like_a_list_is_shown_inside_a_list() {
+    let settings = shown("config show --id 0 --data d -o json", &[("RAFTKV_ARCHIVES", r#"["[]"]"#)]);
+    let settings: serde_json::Value = serde_json::from_str(&settings).expect("JSON");
+    assert_eq!(settings["archives"]["value"], r#"["[]"]"#);
+}
+
+#[test]
 fn a_mistyped_placeholder_for_the_id_gets_a_warning_and_keeps_its_path() {
     for (typed, path) in [("node-${id}", "node-$0"), ("node-{ID}", "node-{ID}"), ("node-{{id}}", "node-{0}")] {
         for (flags, key) in [("--data", "--data"), ("--data d --log-file", "--log-file")] {

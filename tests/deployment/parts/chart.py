@@ -101,8 +101,11 @@ def test(work):
             same(sorted(re.findall(r'serviceAccountName: "(.*)"', render(role | {"restore": {"file": restore}}))), expected)
 
     with check("the nodes expect the chart's archive beside those of the settings"):
-        for others, expected in [({}, "/archive"), ({"archives": "a,b"}, "/archive,a,b")]:
-            same(re.findall(r'RAFTKV_ARCHIVES, value: "(.*)"', render(VALID["archive"] | {"settings": others})), [expected])
+        spaced = PLAIN | {"archive": ON | {"location": "s3://b/my archive", "unencrypted": True}}
+        for others, expected in [({}, []), ({"archives": "a, b c"}, ["a", "b", "c"]), ({"archives": '["/mnt/a b"]'}, ["/mnt/a b"])]:
+            for values, own in [(VALID["archive"], "/archive"), (spaced, "s3://b/my archive")]:
+                [value] = re.findall(r'RAFTKV_ARCHIVES, value: (".*")', render(values | {"settings": others}))
+                same(json.loads(value), json.dumps([own, *expected], separators=(",", ":")))
 
     with check("the service has affinity for Redis clients unless the value says otherwise, and the notes then name AWS"):
         # `helm template` leaves out the notes, so a copy of the chart renders them as an object.

@@ -76,8 +76,11 @@ securityContext:
 {{- end }}
 {{- $archive := .Values.archive | default dict }}
 {{- if $archive.enabled }}
-  {{- $others := get $settings "archives" }}
-  {{- $_ = set $settings "archives" (list ($archive.location | default "/archive") $others | compact | join ",") }}
+  {{- /* The result is a list, because a name in plain text ends at a space. */}}
+  {{- $typed := get $settings "archives" | toString }}
+  {{- $others := regexSplit "[,;\\s]+" $typed -1 }}
+  {{- if hasPrefix "[" $typed }}{{ $others = mustFromJson $typed }}{{ end }}
+  {{- $_ = set $settings "archives" (prepend $others ($archive.location | default "/archive") | compact) }}
 {{- end }}
 {{- $names := list }}
 {{- range $key, $value := $settings }}
