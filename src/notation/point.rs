@@ -112,7 +112,9 @@ impl Dated {
                 "COMPACTED",
                 1,
                 format!("{shown} is before the history, whose times begin at {}", full_time(time)),
-                format!("name a later time, or revision {revision}; an older backup may reach further back"),
+                format!(
+                    "name a later time, or a revision: the first one with a time is {revision}. An older backup may reach further back"
+                ),
             ),
             RevisionAt::Ambiguous { revision, time, set_back_to } => (
                 "AMBIGUOUS_TIME",

@@ -92,6 +92,15 @@ fn a_renewed_certificate_keeps_its_names_or_says_which_it_drops() {
 }
 
 #[test]
+fn a_ca_key_of_another_type_is_refused_with_the_types_that_work() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let ca =
+        "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-521 -nodes -keyout ca.key -out ca.crt -subj /CN=a";
+    let (code, words) = shell(dir.path(), &format!("{ca} && $0 certificate new app1"));
+    assert!(code != 0 && words.contains("P-384"), "{words}");
+}
+
+#[test]
 fn a_log_pattern_without_the_message_gets_a_warning_that_can_be_read() {
     let warning = "warning: --log-pattern has no %{message}";
     let cluster = Cluster::start_with("operators-pattern", 1, Setup::with_flags(&["--log-pattern", "%d [%p] %m%n"]));

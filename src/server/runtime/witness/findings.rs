@@ -209,7 +209,7 @@ impl PairFacts {
         let is_connected = self.connected.contains(&partner);
         let start = match is_connected {
             true => format!("If that lasts, check the disk of node {partner}, and the link to it"),
-            false => format!("Start node {partner}, or repair the link to it"),
+            false => format!("Start node {partner} on its own data, or repair the link to it"),
         };
         let recover = "If its data is lost for good, `raftkv recover` saves what is left";
         let was_left = !self.configuration.is_voter(own) || self.obstacle() == Some(Obstacle::TimeAlone);

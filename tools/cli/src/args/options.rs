@@ -49,6 +49,8 @@ const APPLY: &[(&[&str], &[&str])] = &[
 ];
 const ENDPOINTS: &str = "endpoints";
 const ETCD_ENDPOINTS: &str = "Client URLs of etcd; one is enough [default: ETCDCTL_ENDPOINTS, else 127.0.0.1:2379]";
+const FROZEN_ENDPOINTS: &str =
+    "Client addresses of the frozen etcd or raftkv; one is enough [default: etcdctl's, then raftkv's]";
 const TIMEOUT: &str = "timeout";
 const OUTPUT: &str = "output";
 /// The common options for commands that write no keys. Followers never redirect such commands, so `--no-redirect` is omitted.
@@ -83,6 +85,9 @@ fn fit_one(command: Command, path: &[&str], common: &[Arg]) -> Command {
     command.args(common.into_iter().map(|option| {
         let option = option.clone();
         match apply.contains(&option.get_id().as_str()) {
+            true if path == ["move", "cancel"] && option.get_id() == ENDPOINTS => {
+                option.help(FROZEN_ENDPOINTS).hide_env(true)
+            }
             true if path[0] == "move" && path != ["move", "back"] && option.get_id() == ENDPOINTS => {
                 option.help(ETCD_ENDPOINTS).hide_env(true)
             }

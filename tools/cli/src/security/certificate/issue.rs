@@ -59,8 +59,9 @@ pub(crate) fn ca(days: u32) -> Result<Issued, Report> {
 impl Ca {
     /// Parses a CA from PEM. If there are several certificates, the one that matches the key is used.
     pub(super) fn parse(certificates: &[u8], key: &[u8]) -> Result<Self, &'static str> {
-        let key = KeyPair::from_pem(&String::from_utf8_lossy(key))
-            .map_err(|_| "ca.key is not an unencrypted PKCS #8 key in PEM; convert it with `openssl pkey`")?;
+        let unusable = "ca.key is not an unencrypted PKCS #8 key in PEM, of the type P-256, P-384, Ed25519 or RSA; \
+                        `openssl pkey` converts another format, and `openssl x509` signs with another type";
+        let key = KeyPair::from_pem(&String::from_utf8_lossy(key)).map_err(|_| unusable)?;
         for pem in x509_parser::pem::Pem::iter_from_buffer(certificates) {
             let damaged = "ca.crt is damaged";
             let pem = pem.map_err(|_| damaged)?;
