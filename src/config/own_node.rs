@@ -22,6 +22,8 @@ pub struct OwnNode {
     pub origin: String,
     /// The members' client addresses. The node's own comes first, if the settings identify the node.
     pub addresses: Vec<String>,
+    /// Whether the settings identify the node.
+    pub is_identified: bool,
     /// Whether a file or a variable decides `addresses`. Otherwise the node probably has others from its flags.
     pub has_given_addresses: bool,
     /// The data directory, or that of each member if the settings do not identify the node.
@@ -111,6 +113,7 @@ impl OwnNode {
         let listeners = unquoted(typed.settings.listen_client.as_deref().unwrap_or_default());
         Ok(OwnNode {
             origin,
+            is_identified: id.is_some(),
             has_given_addresses,
             rival: None,
             data: ids.filter_map(data_of).collect(),

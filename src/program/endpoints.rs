@@ -18,7 +18,11 @@ pub(crate) fn choose(globals: &mut Globals, named: Option<&Path>) -> Result<(), 
             globals.set_endpoints(node.addresses.clone(), node.origin.clone());
             fall_back_to_socket(globals, &node, node.addresses.first().cloned());
         }
-        _ => choose_unnamed(globals),
+        _ => {
+            if let Some(found) = own_node(globals) {
+                use_first_node(globals, found);
+            }
+        }
     }
     Ok(())
 }
@@ -36,8 +40,19 @@ pub(crate) fn choose_only_one(globals: &mut Globals) -> Result<(), ExitCode> {
     Ok(())
 }
 
-fn choose_unnamed(globals: &mut Globals) {
-    let Some(found) = own_node(globals) else { return };
+/// Chooses for a command that is about this machine's node, and must not go to another member while that is down.
+pub(crate) fn choose_own_node(globals: &mut Globals) {
+    let Some(mut found) = own_node(globals) else { return };
+    if let Ok(node) = &mut found
+        && node.is_identified
+    {
+        node.addresses.truncate(1);
+    }
+    use_first_node(globals, found);
+}
+
+/// Like [`use_own_node`], with a note if this machine has a second node.
+fn use_first_node(globals: &mut Globals, found: Result<OwnNode, ConfigError>) {
     let rivals = found.as_ref().ok().and_then(sockets_of_rivals);
     if let (true, Some([one, other])) = (use_own_node(globals, found), rivals) {
         let note = format!(

@@ -239,6 +239,11 @@ fn choose_cluster(command: &Command, globals: &mut cli::Globals, matches: &ArgMa
     }
     let chosen = match command {
         Command::Client(cli::ClientCommand::Status { config, .. }) => endpoints::choose(globals, config.as_deref()),
+        // A claim vouches for one data directory (C-383).
+        Command::Client(cli::ClientCommand::Witness(cli::WitnessVerb::Claim)) => {
+            endpoints::choose_own_node(globals);
+            Ok(())
+        }
         // A benchmark must not put load on a real cluster that nobody has named.
         Command::Bench(_) => Ok(()),
         _ if connects => endpoints::choose(globals, None),

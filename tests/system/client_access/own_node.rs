@@ -3,7 +3,7 @@
 
 use super::Shell;
 use crate::harness::again::in_own_network;
-use crate::harness::{Killed, LONG, wait_until};
+use crate::harness::{Killed, LONG, listens, wait_until};
 
 /// Adds an address, and hides the settings of a node that is installed on the developer's machine.
 const MACHINE: &str =
@@ -52,6 +52,20 @@ fn commands_find_the_node_by_its_file_or_its_variables_unless_a_local_cluster_ru
     shell.run("status", 5, "the node at 10.77.0.1:7400 does not answer");
     shell.write("node.toml", "peers = 7");
     shell.run("status", 5, "node.toml:1: peers");
+}
+
+#[test]
+fn a_claim_goes_to_no_other_member_while_the_own_node_is_down_c383() {
+    if !in_own_network(MACHINE) {
+        return;
+    }
+    let mut shell = Shell::new();
+    let peers = format!("{PEERS},1=10.77.0.1:7410/10.77.0.1:7411");
+    shell.write("node.toml", format!("id = 0\ndata = 'node-0'\ninsecure = true\npeers = '{peers}'"));
+    let _other = Killed(shell.command("serve --config node.toml --id 1 --data node-1").spawn().expect("it starts"));
+    wait_until(LONG, "the other member listens", || listens("10.77.0.1:7410"));
+    shell.variables = vec![("RAFTKV_CONFIG", "node.toml".to_owned())];
+    shell.run("witness claim", 5, "UNREACHABLE");
 }
 
 #[test]

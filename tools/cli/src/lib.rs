@@ -43,6 +43,7 @@ pub use args::{ClientCommand, Globals, Output};
 use backup::snapshot;
 pub use backup::snapshot::{SaveArgs, SnapshotCheck, TakeArgs, WholeSnapshot};
 pub use backup::{ArchiveArgs, ReadBackup, ReaderRequest, S3Args};
+pub use cluster::witness::WitnessVerb;
 use cluster::{log_level, member, status, verify};
 pub use connection::etcdctl::{EtcdTarget, EtcdctlArgs};
 pub use connection::socket::socket_if_needed;
