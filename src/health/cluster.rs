@@ -325,6 +325,11 @@ fn leaderless(nodes: &[Node], statuses: &[&NodeStatus]) -> Option<Finding> {
     if is_led || !statuses.iter().copied().any(is_formed) {
         return None;
     }
+    // A follower gives up its leader within an election timeout, so this client may merely not reach the others.
+    if let Some(leader) = statuses.iter().find_map(|status| status.leader) {
+        let text = format!("no leader answers; the other nodes follow node {leader}");
+        return Some(Finding::new(Kind::NoLeader, text));
+    }
     // A node without a cluster lists its `peers`, and does not know which of them vote.
     let fullest = statuses.iter().max_by_key(|status| (is_formed(status), status.members.len()))?;
     let voters = voters_of(fullest);
@@ -334,13 +339,12 @@ fn leaderless(nodes: &[Node], statuses: &[&NodeStatus]) -> Option<Finding> {
     let noun = if voters.len() < fullest.members.len() { "voters" } else { "nodes" };
     let count = voters.len().max(1);
     let quorum = count / 2 + 1;
-    let text = match statuses.iter().find_map(|status| status.leader) {
-        _ if answer < quorum => format!("no leader: {answer} of {count} {noun} answered, a quorum is {quorum}"),
-        Some(leader) => format!("no leader answers; the other nodes follow node {leader}"),
-        None => "no leader".to_owned(),
-    };
+    if answer >= quorum {
+        return Some(Finding::new(Kind::NoLeader, "no leader"));
+    }
+    let text = format!("no leader: {answer} of {count} {noun} answered, a quorum is {quorum}");
     let remedy = "start the other nodes; if their data is lost for good, `raftkv recover` saves what is left";
-    Some(Finding { remedy: (answer < quorum).then_some(remedy), ..Finding::new(Kind::NoLeader, text) })
+    Some(Finding { remedy: Some(remedy), ..Finding::new(Kind::NoLeader, text) })
 }
 
 /// Reports the nodes that returned no status. Such a node denied access, is down, or is reachable from other nodes but not from this client.

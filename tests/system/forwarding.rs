@@ -43,6 +43,8 @@ fn commands_leases_and_locks_work_through_a_follower_c391() {
         let direct = cluster.cli(&["put", "key", "1"]);
         (direct.status.code(), text(&direct.stdout))
     });
+    let (_, status) = run("status");
+    assert!(status.contains("the other nodes follow node") && !status.contains("recover"), "{status}");
     assert_eq!(run("lock name -- echo held"), (Some(0), "held\n".to_owned()));
 
     let lease = Lease::open(settings(endpoint.clone()), Duration::from_secs(4)).expect("it is forwarded");

@@ -508,6 +508,7 @@ impl Machine {
             if self.endpoints.preferred() == from {
                 self.endpoints.prefer_another(now);
             }
+            self.redial_if_leaderless(now, from, operation.reason);
         }
         self.alarm = self.endpoints.next_deadline(now).map_or(self.alarm, |due| self.alarm.min(due));
         let is_elsewhere = operation.leader.is_some() && self.endpoints.preferred() != from;

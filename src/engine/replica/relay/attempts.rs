@@ -25,10 +25,13 @@ use crate::replica::{Credential, Effects, Requester, WriteResult};
 /// The bit that sets the numbers of attempts apart from those of the queues.
 const ATTEMPT: u64 = 1 << 63;
 
+const WRITES: usize = 0;
+const RENEWALS: usize = 1;
+
 #[derive(Debug)]
 pub(super) struct Attempts {
-    /// The writes that are not sent yet, because the window is full or the batch has not ended. Renewals are in front.
-    waiting: VecDeque<QueuedWrite>,
+    /// Renewals have a lane of their own, because their leases would expire behind other writes.
+    lanes: [Lane; 2],
     /// The writes in flight, by their numbers.
     sent: BTreeMap<u64, Sent>,
     next_number: u64,
@@ -36,8 +39,14 @@ pub(super) struct Attempts {
     route: Option<Route>,
     /// A lower bound for the deadlines of all writes.
     deadline_floor: Time,
-    /// The size of all writes, and of those in flight.
-    bytes: usize,
+}
+
+/// The writes that share a window.
+#[derive(Debug, Default)]
+struct Lane {
+    /// The writes that are not sent yet, because the window is full or the batch has not ended.
+    waiting: VecDeque<QueuedWrite>,
+    waiting_bytes: usize,
     sent_bytes: usize,
 }
 
@@ -45,6 +54,7 @@ pub(super) struct Attempts {
 struct Sent {
     reply_to: Requester,
     leader: NodeId,
+    lane: usize,
     bytes: usize,
     deadline: Time,
     /// The reason for the unknown outcome if no result arrives by the deadline.
@@ -55,13 +65,11 @@ impl Attempts {
     /// Numbering starts at a random value, so that a result meant for an earlier process matches no write.
     pub(super) fn new(random: u64) -> Attempts {
         Attempts {
-            waiting: VecDeque::new(),
+            lanes: Default::default(),
             sent: BTreeMap::new(),
             next_number: ATTEMPT | random >> 3,
             route: None,
             deadline_floor: Time::NEVER,
-            bytes: 0,
-            sent_bytes: 0,
         }
     }
 
@@ -70,11 +78,11 @@ impl Attempts {
     }
 
     pub(super) fn bytes(&self) -> usize {
-        self.bytes
+        self.lanes.iter().map(|lane| lane.waiting_bytes + lane.sent_bytes).sum()
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.bytes == 0
+        self.bytes() == 0
     }
 
     pub(super) fn next_deadline(&self) -> Time {
@@ -82,13 +90,10 @@ impl Attempts {
     }
 
     pub(super) fn push(&mut self, write: QueuedWrite) {
-        self.bytes += bytes_of(&write);
         self.deadline_floor = self.deadline_floor.min(write.deadline);
-        if is_renewal(&write) {
-            self.waiting.push_front(write);
-        } else {
-            self.waiting.push_back(write);
-        }
+        let lane = &mut self.lanes[if Command::keeps_leases(&write.proposal.body) { RENEWALS } else { WRITES }];
+        lane.waiting_bytes += bytes_of(&write);
+        lane.waiting.push_back(write);
     }
 
     /// Passes a leader's result on to the client. The result is ignored if the write was already given up.
@@ -123,14 +128,27 @@ impl Attempts {
         if now >= self.deadline_floor {
             self.expire(now, effects);
         }
-        let Some(route) = route else { return self.refuse_waiting(Reason::NoLeader, |_| true, effects) };
-        // A renewal ignores the window, because its leases would expire.
-        while let Some(write) = self.waiting.pop_front_if(|write| self.sent_bytes < window_bytes || is_renewal(write)) {
-            self.send(now, route, write, formation, effects);
+        let Some(route) = route else {
+            return self.lanes.iter_mut().for_each(|lane| lane.refuse(Reason::NoLeader, Time::NEVER, effects));
+        };
+        for lane in [RENEWALS, WRITES] {
+            while let Some(write) = self.lanes[lane].take(window_bytes) {
+                self.send(now, route, lane, write, formation, effects);
+            }
         }
+        // The leader too refuses a flood of renewals. They are not held back when clients are paused, so they would pile up.
+        self.lanes[RENEWALS].refuse(Reason::Overload, Time::NEVER, effects);
     }
 
-    fn send(&mut self, now: Time, route: Route, write: QueuedWrite, formation: &Formation, effects: &mut Effects) {
+    fn send(
+        &mut self,
+        now: Time,
+        route: Route,
+        lane: usize,
+        write: QueuedWrite,
+        formation: &Formation,
+        effects: &mut Effects,
+    ) {
         let bytes = bytes_of(&write);
         let QueuedWrite { reply_to, proposal, credential, deadline } = write;
         let Proposal { user, session, sequence, mut body, .. } = proposal;
@@ -142,8 +160,8 @@ impl Attempts {
         self.next_number += 1;
         let message = Message::Forward { number, write: Write { user, session, sequence, body, timeout_ms } };
         effects.messages.push(Envelope { term: route.term, ..formation.envelope(route.leader, message) }.into());
-        self.sent.insert(number, Sent { reply_to, leader: route.leader, bytes, deadline, reason: Reason::Deadline });
-        self.sent_bytes += bytes;
+        self.sent
+            .insert(number, Sent { reply_to, leader: route.leader, lane, bytes, deadline, reason: Reason::Deadline });
     }
 
     fn give_up_at(&mut self, time: Time, is_affected: impl Fn(&Sent) -> bool) {
@@ -160,43 +178,56 @@ impl Attempts {
             let Sent { reply_to, reason, .. } = self.remove_sent(number);
             effects.answer_write(reply_to, WriteResult::Unknown { reason });
         }
-        self.refuse_waiting(Reason::Overload, |write| write.deadline <= now, effects);
+        self.lanes[WRITES].refuse(Reason::Overload, now, effects);
         self.deadline_floor = self.deadlines().min().unwrap_or(Time::NEVER);
-    }
-
-    fn refuse_waiting(&mut self, reason: Reason, is_refused: impl Fn(&QueuedWrite) -> bool, effects: &mut Effects) {
-        for write in std::mem::take(&mut self.waiting) {
-            if is_refused(&write) {
-                self.bytes -= bytes_of(&write);
-                effects.not_executed(write.reply_to, reason, None);
-            } else {
-                self.waiting.push_back(write);
-            }
-        }
     }
 
     fn remove_sent(&mut self, number: u64) -> Sent {
         let sent = self.sent.remove(&number).expect("the caller has found it");
-        self.bytes -= sent.bytes;
-        self.sent_bytes -= sent.bytes;
+        self.lanes[sent.lane].sent_bytes -= sent.bytes;
         sent
     }
 
     fn deadlines(&self) -> impl Iterator<Item = Time> {
-        self.sent.values().map(|sent| sent.deadline).chain(self.waiting.iter().map(|write| write.deadline))
+        let waiting = self.lanes.iter().flat_map(|lane| &lane.waiting);
+        self.sent.values().map(|sent| sent.deadline).chain(waiting.map(|write| write.deadline))
     }
 
     pub(super) fn assert_invariants(&self) {
-        assert_eq!(self.sent_bytes, self.sent.values().map(|sent| sent.bytes).sum::<usize>());
-        assert_eq!(self.bytes, self.sent_bytes + self.waiting.iter().map(bytes_of).sum::<usize>());
+        for (number, lane) in self.lanes.iter().enumerate() {
+            let sent = self.sent.values().filter(|sent| sent.lane == number);
+            assert_eq!(lane.sent_bytes, sent.map(|sent| sent.bytes).sum::<usize>());
+            assert_eq!(lane.waiting_bytes, lane.waiting.iter().map(bytes_of).sum::<usize>());
+        }
         assert!(self.deadlines().all(|deadline| deadline >= self.deadline_floor), "a timer covers each attempt");
+    }
+}
+
+impl Lane {
+    /// Takes the next write to send, unless the window is full.
+    fn take(&mut self, window_bytes: usize) -> Option<QueuedWrite> {
+        if self.sent_bytes >= window_bytes {
+            return None;
+        }
+        let write = self.waiting.pop_front()?;
+        self.waiting_bytes -= bytes_of(&write);
+        self.sent_bytes += bytes_of(&write);
+        Some(write)
+    }
+
+    /// Answers "not executed" for the waiting writes whose deadline is not after `until`.
+    fn refuse(&mut self, reason: Reason, until: Time, effects: &mut Effects) {
+        self.waiting.retain(|write| {
+            let stays = write.deadline > until;
+            if !stays {
+                self.waiting_bytes -= bytes_of(write);
+                effects.not_executed(write.reply_to, reason, None);
+            }
+            stays
+        });
     }
 }
 
 fn bytes_of(write: &QueuedWrite) -> usize {
     write.proposal.body.len() + limits::FORWARD_OVERHEAD_BYTES
-}
-
-fn is_renewal(write: &QueuedWrite) -> bool {
-    Command::keeps_leases(&write.proposal.body)
 }

@@ -84,7 +84,7 @@ impl Relay {
     #[inline]
     pub fn advance_attempts(&mut self, now: Time, raft: &Raft, formation: &Formation, effects: &mut Effects) {
         if !self.attempts.is_empty() {
-            // The attempts share the connection's buffer with the queues' windows.
+            // The attempts' two windows share the connection's buffer with those of the queues.
             let window_bytes = Relay::window_bytes(self.bytes_max) / 2;
             self.attempts.advance(now, Route::of_attempts(raft, formation), window_bytes, formation, effects);
         }

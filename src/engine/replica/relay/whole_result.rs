@@ -1,11 +1,5 @@
 //! The result of a native client's forwarded write, with everything that the leader's own clients get (C-391).
-//!
-//! | size | field |
-//! |---|---|
-//! | 1 | 0 a write's result; for a query of an outcome: 1 executed, 2 never executed, 3 forgotten, 4 session expired |
-//! | 8 | the revision of the query, or 0 |
-//! | 32 | the write's [`Executed`], or zeroes |
-//! | | only for a transaction whose session still has them: 1, and the results of its steps |
+//! `protocol/spec/peer-protocol.md` has the layout.
 
 use std::sync::Arc;
 

@@ -107,6 +107,21 @@ fn each_write_is_answered_by_its_own_deadline_and_renewals_pass_a_full_window_c3
 }
 
 #[test]
+fn a_flood_of_renewals_is_refused_and_delays_no_other_write_c391() {
+    let mut rig = forwarding();
+    rig.cut_links.push([0, 1]);
+    let mut body = Vec::new();
+    Command::encode_keep_leases(&[SessionId(1); 1_024], &mut body);
+    let renewal = Command::decode(&body).expect("just encoded");
+    (0..1_000).for_each(|_| rig.propose(1, 1, &renewal, TIMEOUT));
+    rig.settle();
+    let refused = write(1, WriteResult::NotExecuted { reason: Reason::Overload, leader: None }, true);
+    assert!(rig.take_done().iter().filter(|done| **done == refused).count() > 700);
+    rig.cut_links.clear();
+    assert!(matches!(result(&rig.command(1, 2, &UPDATE)), WriteResult::Done(Outcome::Created, _)));
+}
+
+#[test]
 fn the_leader_checks_the_password_of_a_forwarded_write_c391() {
     let [old, new] = [1, 2].map(|salt| PasswordHash::with_bcrypt(b"secret", 4, [salt; 16]).expect("a hash"));
     let mut rig = forwarding();

@@ -48,7 +48,8 @@ impl Driver {
 
     /// Drops a connection that the state machine has given up.
     pub(super) fn disconnect(&mut self, connection: ConnectionId) {
-        self.reachability.failed(self.machine.address(connection.endpoint), "it does not answer in time");
+        self.reachability
+            .failed(self.machine.address(connection.endpoint), "it does not answer in time, or has no leader");
         self.names.forget(connection);
         if self.is_current(connection) {
             self.links.remove(&connection.endpoint);

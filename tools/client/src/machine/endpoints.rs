@@ -44,6 +44,8 @@ struct Endpoint {
     /// The last time that the endpoint denied access or redirected to another node. For an endpoint that has never connected, a failed
     /// connection attempt also counts.
     useless: Option<Time>,
+    /// When the newest connection was begun.
+    dialled: Time,
     /// Whether the node at the newest connection forwards writes.
     can_forward: bool,
     silence: Silence,
@@ -82,6 +84,7 @@ impl Endpoint {
             was_open: false,
             denied: None,
             useless: None,
+            dialled: Time(0),
             can_forward: false,
             silence: Silence::default(),
         }
@@ -186,6 +189,7 @@ impl Endpoints {
         let at = self.of_mut(endpoint);
         at.life += 1;
         at.link = Link::Connecting(now);
+        at.dialled = now;
         at.can_forward = false;
         at.silence.restart();
         if endpoint == self.preferred && self.all.len() > 1 {
@@ -278,6 +282,17 @@ impl Endpoints {
     /// Whether an endpoint that could not be reached may be tried again.
     pub(super) fn may_redial(&self, now: Time, endpoint: EndpointId) -> bool {
         matches!(self.link(endpoint), Link::Down(until) if until <= now)
+    }
+
+    pub(super) fn dialled(&self, endpoint: EndpointId) -> Time {
+        self.of(endpoint).dialled
+    }
+
+    /// Whether the caller has given only this endpoint, and no other one is connected.
+    pub(super) fn is_only_way(&self, endpoint: EndpointId) -> bool {
+        let mut ways =
+            (0..self.all.len()).map(id).filter(|one| self.of(*one).is_given || self.link(*one) == Link::Open);
+        ways.all(|one| one == endpoint)
     }
 
     pub(super) fn can_forward(&self, endpoint: EndpointId) -> bool {

@@ -2,15 +2,20 @@
 //!
 //! A redirect that cannot be followed makes the writes of the next second ask to be forwarded. The first write after that
 //! is redirected again. It either finds that the client has connected to the leader meanwhile, or begins another second.
+//!
+//! A client's only address may be that of a load balancer. If the node there has no way to a leader, the client therefore
+//! connects again, which may lead it to another node.
 
 use protocol::reply::Reason;
 
 use super::Machine;
-use super::contract::{ConnectionId, EndpointId, Span, Time};
+use super::contract::{ConnectionId, EndpointId, Kind, Span, Time};
 use super::operation::Operation;
 
 /// How long writes ask to be forwarded. Each such period costs one redirect.
 const FORWARDING: Span = Span(1_000_000_000);
+/// How long a connection to a node without a leader is kept. Each new one may cost the node a login.
+const LEADERLESS_CONNECTION: Span = Span(500_000_000);
 
 impl Machine {
     /// Records that the node at a connection forwards writes. Call this before [`Input::Connected`](super::Input).
@@ -41,5 +46,18 @@ impl Machine {
             self.endpoints.prefer_next_open();
         }
         self.requeue(operation, now);
+    }
+
+    /// Closes the connection to the client's only address, after its node has refused an operation for this reason.
+    pub(super) fn redial_if_leaderless(&mut self, now: Time, from: EndpointId, reason: Reason) {
+        let is_due = now >= self.endpoints.dialled(from).plus(LEADERLESS_CONNECTION);
+        if !is_due || !matches!(reason, Reason::NoLeader | Reason::NotLeader) || !self.endpoints.is_only_way(from) {
+            return;
+        }
+        // The outcome of a write in flight would become unknown.
+        let connection = self.endpoints.connection(from);
+        if self.sent.values().all(|operation| operation.kind == Kind::Read || !operation.is_on(connection)) {
+            self.disconnect(now, connection);
+        }
     }
 }

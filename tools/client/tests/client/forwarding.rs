@@ -98,3 +98,27 @@ fn a_leader_that_is_among_the_endpoints_under_another_address_is_found_c391() {
     }
     assert_eq!(executed_at, [(0, true), (1, true), (2, true), (2, false)]);
 }
+
+#[test]
+fn a_client_behind_one_address_leaves_a_node_that_has_no_leader_c391() {
+    let (mut rig, mut actions, hanging) = behind_one_address();
+    rig.close(hanging, RequestId(0));
+    let first = send(&actions).connection;
+    let began = rig.now;
+    let mut at_first = None;
+    let second = loop {
+        actions = match actions[..] {
+            [] => rig.wait(),
+            [Action::Disconnect(closed), ..] => {
+                at_first = Some(closed);
+                actions[1..].to_vec()
+            }
+            [Action::Connect(connection)] if connection.endpoint == first.endpoint => break connection,
+            [Action::Connect(connection)] => rig.close(connection, RequestId(0)),
+            _ => rig.reply(send(&actions), Status::NotExecuted, Reason::NoLeader),
+        };
+    };
+    assert!(at_first == Some(first) && rig.now.0 - began.0 < 1_000 * MS);
+    let actions = open(&mut rig, second);
+    assert_eq!(succeed(&mut rig, &actions).connection, second);
+}

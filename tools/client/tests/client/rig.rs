@@ -115,6 +115,7 @@ impl Rig {
         loop {
             actions = match actions[..] {
                 [] => self.wait(),
+                [Action::Disconnect(_), ..] => actions[1..].to_vec(),
                 [Action::Connect(connection)] if is_reachable(connection) => self.step(Input::Connected(connection)),
                 [Action::Connect(connection)] => self.close(connection, RequestId(0)),
                 [Action::Send { .. } | Action::SendOwn { .. }] => answer(self, &actions),
