@@ -326,7 +326,8 @@ fn leaderless(nodes: &[Node], statuses: &[&NodeStatus]) -> Option<Finding> {
         return None;
     }
     // A follower gives up its leader within an election timeout, so this client may merely not reach the others.
-    if let Some(leader) = statuses.iter().find_map(|status| status.leader) {
+    let followed = statuses.iter().filter(|status| status.role == Role::Follower).find_map(|status| status.leader);
+    if let Some(leader) = followed.filter(|leader| statuses.iter().all(|status| status.id != *leader)) {
         let text = format!("no leader answers; the other nodes follow node {leader}");
         return Some(Finding::new(Kind::NoLeader, text));
     }

@@ -113,9 +113,9 @@ impl Rig {
         mut answer: impl FnMut(&mut Rig, &[Action]) -> Vec<Action>,
     ) -> Failure {
         loop {
+            actions.retain(|action| !matches!(action, Action::Disconnect(_)));
             actions = match actions[..] {
                 [] => self.wait(),
-                [Action::Disconnect(_), ..] => actions[1..].to_vec(),
                 [Action::Connect(connection)] if is_reachable(connection) => self.step(Input::Connected(connection)),
                 [Action::Connect(connection)] => self.close(connection, RequestId(0)),
                 [Action::Send { .. } | Action::SendOwn { .. }] => answer(self, &actions),
