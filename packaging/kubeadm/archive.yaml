@@ -3,8 +3,8 @@
 # /etc/kubernetes/archive needs the files `credentials` and `config`, in the form of ~/.aws.
 # A directory as the location needs a writable hostPath volume of its own.
 #
-# To restore, write a snapshot with this command. Then follow "Restore a backup under kubeadm" in
-# docs/operating/in-place-of-etcd.md.
+# To restore, write a snapshot with this command. Then follow "Under kubeadm" in
+# docs/operating/recovery.md.
 #     raftkv snapshot convert --to etcd s3://backups/prod restore.db --identity key.txt --at 14:05
 # Restart this pod after a restore that replaces /var/lib/etcd. Until then, it still has the former directory mounted.
 apiVersion: v1
