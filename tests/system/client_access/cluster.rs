@@ -46,6 +46,7 @@ impl Dev {
         shell.run("user revoke default read,write ''", 4, "error[LAST_ADMINISTRATOR]");
         shell.run("user add root --new-password-file secret", 0, "added the user root");
         shell.run("user grant root admin ''", 0, "`raftkv user revoke default read,write ''`");
+        shell.run("user password default --no-password", 0, "`default` is unrestricted");
         assert!(!shell.run("user revoke default read,write ''", 0, "revoked").contains("note"));
         dev
     }

@@ -149,15 +149,21 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, verb: &UserVerb) -> Re
     let notes = match verb {
         UserVerb::Remove { .. } => Vec::from_iter(certificate::notes_on_removal(name)),
         UserVerb::Grant(_) | UserVerb::Revoke(_) | UserVerb::GrantRole(_) | UserVerb::RevokeRole(_) => {
-            // The change has been applied even if the users cannot be fetched.
-            let list = Listing::fetch(client).ok();
-            Vec::from_iter(list.as_ref().and_then(view::note_on_default))
+            on_default(client)
         }
+        // Without its password, `default` gives its permissions to every client.
+        UserVerb::Password(_) if name == "default" => on_default(client),
         _ => Vec::new(),
     };
     let text = view::noted(&format!("{did} {what} {name} (revision {revision})"), &notes);
     let object = json!({ "ok": true, "did": did, "user": name, "revision": revision.0, "notes": notes });
     output::done(globals, &text, &object)
+}
+
+/// The note on an unrestricted `default`. A change has been applied even if the users cannot be fetched.
+fn on_default(client: &mut Client) -> Vec<String> {
+    let list = Listing::fetch(client).ok();
+    Vec::from_iter(list.as_ref().and_then(view::note_on_default))
 }
 
 impl Credentials {
