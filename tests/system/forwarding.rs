@@ -1,7 +1,8 @@
 //! Real processes whose advertised client addresses lead nowhere, as behind a load balancer or a NAT (C-391).
 
-use std::sync::Arc;
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use client::{Access, Client, Lease, Settings};
@@ -117,4 +118,21 @@ fn increments_through_a_follower_are_executed_once_while_the_leader_dies_c391() 
         cluster.kill(leader);
     });
     assert_eq!(text(&cluster.cli_at(&endpoint, &["get", "count"]).stdout).trim(), "400");
+}
+
+#[test]
+fn a_read_leaves_the_only_address_of_a_node_that_has_no_leader_c391() {
+    let (mut cluster, leader, follower) = hidden("forwarding-leaderless");
+    let connections = Arc::new(Mutex::new(BTreeSet::new()));
+    let noted = Arc::clone(&connections);
+    let proxy = Proxy::start(&cluster.ports.client(follower), move |_, client| {
+        noted.lock().expect("no panic").extend(client.peer_addr());
+        true
+    });
+    cluster.kill(leader);
+    cluster.kill(3 - leader - follower);
+    let mut client =
+        Client::new(Settings { timeout: Duration::from_secs(4), ..settings(proxy.address.clone()) }).expect("a client");
+    client.get(b"key").expect_err("there is no majority");
+    assert!(connections.lock().expect("no panic").len() > 1, "a load balancer would have led the read to another node");
 }

@@ -218,7 +218,7 @@ fn ctrl_c_stops_the_calling_script_also_while_the_command_has_the_terminal_c79()
 #[test]
 fn without_ctrl_c_a_command_that_has_the_terminal_stops_no_script_c79() {
     let cluster = Cluster::start("terminal-uninterrupted", 1);
-    for job in ["kill -INT $$", "exit 130"] {
+    for job in ["kill -INT $$", "exit 130", "trap \"exit 130\" INT; kill -INT $PPID; read line"] {
         let (mut terminal, _keyboard) = start_in_terminal(&cluster, "lock", job);
         assert_eq!(wait_exit(&mut terminal.0), Some(0), "{job}");
         assert_eq!(read(&cluster, "next"), "130");

@@ -497,6 +497,9 @@ impl Driver {
                 cluster,
             },
         );
+        if matches!(&reply.body, ReplyBody::Status(status) if status.leader.is_none()) {
+            self.machine.node_lacks_leader(now, connection);
+        }
         // Other actions stay queued, because they may use the connection that is being read.
         let Some((token, endpoint, attempts)) = self.machine.take_answered() else { return 0 };
         self.last_answered = Origin { endpoint, cluster };

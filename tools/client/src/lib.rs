@@ -109,6 +109,18 @@ pub use tls::{Tls, TlsError};
 pub use transaction::Decision;
 pub use watch::{Event, Removal, Watch, WatchOptions};
 
+// A `Pipeline` takes and returns the wire's types, which are outside the stable API.
+#[doc(hidden)]
+pub use {
+    machine::Token,
+    pipeline::{Completion, Submission},
+    protocol::{
+        command::Command,
+        reply::{Reply, ReplyBody},
+        request::{ReadMode, Request},
+    },
+};
+
 #[doc(inline)]
 pub use protocol::{
     ids::{Index, SessionId},

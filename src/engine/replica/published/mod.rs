@@ -767,7 +767,11 @@ fn lease_limit_finding(SessionCounts { open, leases, named, .. }: SessionCounts)
     if sessions + leases < limit * 4 / 5 {
         return None;
     }
-    let text = format!("{leases} leases and {sessions} sessions are open; new leases are refused at {limit} together");
+    let text = format!(
+        "{leases} leases and {sessions} sessions are open; new leases are refused at {limit} together, and the writes of \
+         new clients at {}",
+        kv::limits::SESSIONS_MAX
+    );
     Some(Finding::new(Kind::LeaseLimit, text))
 }
 

@@ -179,6 +179,8 @@ impl Draft {
     /// Adds a job to a queue with the commit, and returns the job's key. The job comes after all that were pushed before
     /// the call of `modify`, and after the closure's earlier ones. Each run of the closure gives it another key.
     ///
+    /// Only the name of `queue` counts. Like every write of the closure, the job goes to the cluster of `modify`.
+    ///
     /// ```no_run
     /// # async fn example(kv: &raftkv_client::AsyncClient) -> Result<(), raftkv_client::Error> {
     /// let shipping = kv.queue("shipping");

@@ -48,6 +48,14 @@ impl Machine {
         self.requeue(operation, now);
     }
 
+    /// Records that a node's status names no leader. Such a node holds reads until their deadline, so the reply to its
+    /// probe is the first that says why they wait.
+    pub fn node_lacks_leader(&mut self, now: Time, connection: ConnectionId) {
+        if self.sent.values().any(|operation| operation.is_on(connection) && operation.may_move()) {
+            self.redial_if_leaderless(now, connection.endpoint, Reason::NoLeader);
+        }
+    }
+
     /// Closes the connection to the client's only address, after its node has refused an operation for this reason.
     pub(super) fn redial_if_leaderless(&mut self, now: Time, from: EndpointId, reason: Reason) {
         let is_due = now >= self.endpoints.dialled(from).plus(LEADERLESS_CONNECTION);

@@ -47,6 +47,8 @@ pub(crate) struct Job<'a> {
     terminal: Option<File>,
     /// Runs from the first loan of the terminal until the command's own process exits.
     sentinel: Option<Sentinel>,
+    /// This process has got SIGINT and sent it to the group, so the sentinel has one that is no Ctrl-C.
+    has_forwarded_interrupt: bool,
 }
 
 impl<'a> Launcher<'a> {
@@ -86,6 +88,7 @@ impl<'a> Launcher<'a> {
             input: child.stdin.take(),
             terminal: None,
             sentinel: None,
+            has_forwarded_interrupt: false,
         })
     }
 }
@@ -102,6 +105,7 @@ impl Job<'_> {
                 None
             }
             Event::Stop(signal) => {
+                self.has_forwarded_interrupt |= signal == SIGINT;
                 self.interrupt(signal);
                 Some(signal)
             }
@@ -143,7 +147,7 @@ impl Job<'_> {
 
     fn exited(&mut self, status: ExitStatus) {
         self.status = Some(status);
-        let has_got_interrupt = self.sentinel.take().is_some_and(Sentinel::stop);
+        let has_got_interrupt = self.sentinel.take().is_some_and(Sentinel::stop) && !self.has_forwarded_interrupt;
         let has_ended_by_interrupt = status.signal() == Some(SIGINT) || status.code() == Some(128 + SIGINT);
         // The terminal has sent Ctrl-C only to the command's group. Without the loan, it would have reached this
         // process and the script that has called it.
