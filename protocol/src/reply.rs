@@ -150,7 +150,7 @@ pub enum Reason {
     RemovalTooLarge = 49,
     /// An administrator has frozen the cluster for a move back to etcd, so no key, lease or user may change.
     Frozen = 50,
-    /// So many sessions and leases are open that the cluster opens no further lease.
+    /// The cluster has reached its limit of open leases and sessions, and opens no further lease.
     TooManyLeases = 51,
     /// A reason that this version does not know, sent by a newer server.
     Other = 0xffff,

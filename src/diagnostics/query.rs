@@ -45,7 +45,8 @@ pub enum Query {
     Key { key: Vec<u8>, revision: u64 },
     /// [`ValuePart`](crate::ValuePart) from `offset` on, of the version of `key` that `revision` has written.
     Value { key: Vec<u8>, revision: u64, form: ValueForm, offset: u64 },
-    /// [`ChangePage`](crate::ChangePage), with the keys of `prefix`. The first `skip` changes of `revision` are left out.
+    /// [`ChangePage`](crate::ChangePage), with the keys of `prefix`. The first `skip` changes of `revision` are left
+    /// out.
     Changes { prefix: Vec<u8>, revision: u64, skip: u32 },
     /// [`RevisionList`](crate::RevisionList) from `revision` back, or from the newest if that is 0.
     Revisions { prefix: Vec<u8>, revision: u64, only_removals: bool },

@@ -117,7 +117,7 @@ kinds! {
     ClockJumped = "clock_jumped";
     /// The size limit of the history leaves less than ten minutes of it.
     HistoryShort = "history_short";
-    /// So many sessions and leases are open that new leases are refused, or soon will be.
+    /// The open sessions and leases are near the limit at which new leases are refused.
     LeaseLimit = "lease_limit";
     /// A node listens beyond loopback, and lets clients write without a login or a certificate.
     OpenToEveryone = "open_to_everyone";

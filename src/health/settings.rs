@@ -1,7 +1,7 @@
 //! Finds the settings that differ between nodes, or await a restart.
 //!
-//! A node reports a setting as the status counter `setting_KEY`. A value that is no number stands in the counter's name,
-//! as in `setting_KEY:VALUE`.
+//! A node reports a setting as the status counter `setting_KEY`. A value that is no number stands in the counter's
+//! name, as in `setting_KEY:VALUE`.
 
 use std::collections::BTreeMap;
 

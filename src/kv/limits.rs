@@ -79,8 +79,8 @@ pub const SESSION_WINDOW: usize = 256;
 pub const SESSION_TTL_MS: u64 = 300_000;
 /// Maximum number of open sessions and leases. With all their results they use 160 MiB.
 pub const SESSIONS_MAX: usize = 16 * 1024;
-/// The number of open sessions and leases at which a leader refuses further leases. The places up to [`SESSIONS_MAX`] stay
-/// free for the sessions that writes need (C-392).
+/// The number of open sessions and leases at which a leader refuses further leases. The places up to [`SESSIONS_MAX`]
+/// stay free for the sessions that writes need (C-392).
 pub const LEASE_PLACES_MAX: usize = SESSIONS_MAX - 2 * 1024;
 /// Maximum number of single-write sessions (C-53). Together they use about 20 MiB. This constant and the next two can change only with a
 /// new feature level.

@@ -1,4 +1,5 @@
-//! Encoding of FORWARD, FORWARD_NATIVE and FORWARD_REPLY payloads, except for their first field, the number that identifies the write.
+//! Encoding of FORWARD, FORWARD_NATIVE and FORWARD_REPLY payloads, except for their first field, the number that
+//! identifies the write.
 
 use bytes::{BufMut, Bytes};
 

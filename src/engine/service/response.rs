@@ -25,7 +25,8 @@ pub type Respond<'r> = &'r mut dyn FnMut(Tag, Response<'_>);
 #[derive(Debug)]
 pub enum Response<'a> {
     Refused(Refusal),
-    /// The result of a write with [`Route::Redirect`](super::Route::Redirect) or `Attempt`, except for an executed transaction.
+    /// The result of a write with [`Route::Redirect`](super::Route::Redirect) or `Attempt`, except for an executed
+    /// transaction.
     Written {
         result: WriteResult,
         receipt: &'a [u8],

@@ -35,8 +35,8 @@ impl Signals {
         Ok(Signals { received })
     }
 
-    /// Blocks until SIGTERM or SIGINT arrives, and returns that signal. Until then, calls `on_hangup` after each SIGHUP,
-    /// but only once for all those that have arrived during the call before.
+    /// Blocks until SIGTERM or SIGINT arrives, and returns that signal. Until then, calls `on_hangup` after each
+    /// SIGHUP, but only once for all those that have arrived during the call before.
     pub(super) fn wait_for_shutdown(&self, mut on_hangup: impl FnMut()) -> i32 {
         loop {
             let first = self.received.recv().expect("the thread runs until the process exits");

@@ -263,7 +263,8 @@ impl Preparer {
 
     /// Replaces `active`, which must be synced, with the next segment. The old segment is later dropped from the page cache. Its pages are not
     /// needed, because the leader keeps the entries that followers still lack in its own memory.
-    /// Without direct I/O, four seconds of puts then leave 74 MB in the cache instead of 567 MB, for 1 % of the CPU time.
+    /// Without direct I/O, four seconds of puts then leave 74 MB in the cache instead of 567 MB, for 1 % of the CPU
+    /// time.
     pub(super) fn take_over(&self, active: &mut Active, item_bytes: u64) -> Result<(), WalError> {
         let mut next = self.lock();
         let taken = self.take_from(&mut next, item_bytes)?;

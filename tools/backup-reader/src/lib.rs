@@ -36,7 +36,8 @@ pub struct KeyVersions {
     pub resume: Index,
 }
 
-/// A key before and after a span of revisions. It is like [`client::internal::Difference`], which only the client can create.
+/// A key before and after a span of revisions. It is like [`client::internal::Difference`], which only the client can
+/// create.
 #[derive(Clone, Debug, Default)]
 pub struct KeyDifference {
     pub key: Vec<u8>,

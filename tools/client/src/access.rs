@@ -93,14 +93,15 @@ impl Access {
         self.login.as_ref().map(|login| login.user.as_str())
     }
 
-    /// The password of [`Self::user`], for a [`Transport`](crate::internal::Transport) whose protocol has a login of its own.
+    /// The password of [`Self::user`], for a [`Transport`](crate::internal::Transport) whose protocol has a login of
+    /// its own.
     #[doc(hidden)]
     pub fn password(&self) -> Option<&[u8]> {
         self.login.as_ref().map(|login| login.password.as_slice())
     }
 
-    /// Appends the first frames of a [`Transport`](crate::internal::Transport): HELLO, and LOGIN if there is a [`Self::user`]. The node answers them in
-    /// this order.
+    /// Appends the first frames of a [`Transport`](crate::internal::Transport): HELLO, and LOGIN if there is a
+    /// [`Self::user`]. The node answers them in this order.
     #[doc(hidden)]
     pub fn greet(&self, hello: &Hello, out: &mut Vec<u8>) {
         hello.encode(out);

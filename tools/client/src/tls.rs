@@ -78,8 +78,8 @@ impl Tls {
         Ok(Self { server_name: Some(server_name(name).map_err(TlsError::ServerName)?), ..self })
     }
 
-    /// Offers an application protocol (ALPN) such as `h2`, for a [`Transport`](crate::internal::Transport) to another port than the client
-    /// port.
+    /// Offers an application protocol (ALPN) such as `h2`, for a [`Transport`](crate::internal::Transport) to another
+    /// port than the client port.
     #[must_use]
     #[doc(hidden)]
     pub fn with_application_protocol(mut self, name: &str) -> Self {

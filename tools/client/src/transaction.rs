@@ -75,7 +75,8 @@ impl Client {
     }
 
     /// Removes all keys from `from` up to `to`, exclusive, atomically at one revision. An empty `to` means unbounded. Returns the number of removed
-    /// keys and the revision. The number is `None` in the rare case that the reply was lost, and the session no longer had it.
+    /// keys and the revision. The number is `None` in the rare case that the reply was lost, and the session no longer
+    /// had it.
     pub fn remove_range(&mut self, from: &[u8], to: &[u8]) -> Result<(Option<u64>, Index), Error> {
         run(remove_range(self, from, to))
     }
@@ -90,9 +91,10 @@ impl Client {
         self.open(Command::OpenLease { ttl_ms: millis(ttl) })
     }
 
-    /// Opens a [named lease](Command::OpenNamedLease), to which writes attach keys with [`Ttl::Named`](protocol::transaction::Ttl::Named). It is renewed and closed
-    /// by its id, like any lease. Fails with [`Status::Exists`](crate::Status::Exists) if an open lease has this name. The error's effect is
-    /// unknown if an earlier attempt, whose reply was lost, may have opened that lease.
+    /// Opens a [named lease](Command::OpenNamedLease), to which writes attach keys with
+    /// [`Ttl::Named`](protocol::transaction::Ttl::Named). It is renewed and closed by its id, like any lease. Fails
+    /// with [`Status::Exists`](crate::Status::Exists) if an open lease has this name. The error's effect is unknown if
+    /// an earlier attempt, whose reply was lost, may have opened that lease.
     #[doc(hidden)]
     pub fn open_named_lease(&mut self, name: NonZeroU64, ttl: Duration) -> Result<SessionTerms, Error> {
         self.open(Command::OpenNamedLease { name: name.get(), ttl_ms: millis(ttl) })

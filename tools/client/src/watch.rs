@@ -114,8 +114,8 @@ impl Removal {
     }
 }
 
-/// A blocking watch on a range of keys, which wraps an [`AsyncWatch`]. Unlike that, it returns an error while no node is
-/// reachable, and an [`Event::Complete`] about once a second even if nothing changes.
+/// A blocking watch on a range of keys, which wraps an [`AsyncWatch`]. Unlike that, it returns an error while no node
+/// is reachable, and an [`Event::Complete`] about once a second even if nothing changes.
 #[derive(Debug)]
 pub struct Watch {
     /// The error is one that no further attempt can overcome, such as a malformed endpoint.

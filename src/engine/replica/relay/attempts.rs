@@ -136,7 +136,8 @@ impl Attempts {
                 self.send(now, route, lane, write, formation, effects);
             }
         }
-        // The leader too refuses a flood of renewals. They are not held back when clients are paused, so they would pile up.
+        // The leader too refuses a flood of renewals. They are not held back when clients are paused, so they would
+        // pile up.
         self.lanes[RENEWALS].refuse(Reason::Overload, Time::NEVER, effects);
     }
 

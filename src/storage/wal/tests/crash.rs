@@ -298,8 +298,9 @@ fn a_sync_that_finds_no_space_is_a_failed_sync_c41a() {
     rig.reopen();
 }
 
-/// T-104: the file system turns read-only, as it does after a journal error. The log fails with exit code 74, and a restart reports a disk
-/// error instead of damage. Once the file system is writable again, all acknowledged entries are recovered.
+/// T-104: the file system turns read-only, as it does after a journal error. The log fails with exit code 74, and a
+/// restart reports a disk error instead of damage. Once the file system is writable again, all acknowledged entries are
+/// recovered.
 #[test]
 fn a_file_system_that_turns_read_only_t104() {
     let mut rig = Rig::new();

@@ -156,7 +156,8 @@ impl<'a> Events<'a> {
     }
 }
 
-/// Creates a watch. Its thread must not take the signals that are forwarded to a command, so it inherits them as blocked.
+/// Creates a watch. Its thread must not take the signals that are forwarded to a command, so it inherits them as
+/// blocked.
 fn start(settings: &Settings, access: &client::Access, options: &WatchOptions) -> Watch {
     let signals = Signals::block_for_child();
     let watch = Watch::with_access(settings.clone(), access.clone(), options.clone());

@@ -67,8 +67,8 @@ pub enum FetchError {
 }
 
 impl Admin<'_> {
-    /// Makes a node take a snapshot and waits until the snapshot is durable. Without an `address`, the request goes to the node that
-    /// this client believes to be the leader.
+    /// Makes a node take a snapshot and waits until the snapshot is durable. Without an `address`, the request goes to
+    /// the node that this client believes to be the leader.
     pub fn take_snapshot(&mut self, address: Option<&str>) -> Result<TakenSnapshot, Error> {
         let only = address.and_then(|address| self.client.pipeline().endpoint(address));
         let call = Call { only, repeatable: true, ..Call::default() };

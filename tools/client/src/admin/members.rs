@@ -10,8 +10,8 @@ use crate::caller::Call;
 use crate::error::Error;
 
 impl Admin<'_> {
-    /// Transfers leadership to `member`, or to the fittest member if `None`, and returns the new leader. The cluster stays
-    /// available, but writes are delayed by a few round trips.
+    /// Transfers leadership to `member`, or to the fittest member if `None`, and returns the new leader. The cluster
+    /// stays available, but writes are delayed by a few round trips.
     pub fn lead(&mut self, member: Option<NodeId>) -> Result<NodeId, Error> {
         let leader = self
             .client

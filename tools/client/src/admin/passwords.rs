@@ -11,8 +11,8 @@ use crate::error::Error;
 
 /// These calls need the crate's feature `passwords`.
 impl Admin<'_> {
-    /// Creates a user without permissions. Fails with [`Status::Exists`] if the name is taken. A user without a password can
-    /// authenticate only with a certificate. The password is hashed locally, and only the hash is sent.
+    /// Creates a user without permissions. Fails with [`Status::Exists`] if the name is taken. A user without a
+    /// password can authenticate only with a certificate. The password is hashed locally, and only the hash is sent.
     pub fn add_user(&mut self, name: &str, password: Option<&[u8]>) -> Result<Written, Error> {
         let hash = password.map(hash).transpose()?;
         self.change_user(name, UserAction::Add(hash.as_ref().map(PasswordHash::as_bytes)))

@@ -10,8 +10,8 @@ use futures_core::Stream;
 use crate::background::BoxFuture;
 use crate::error::Error;
 
-/// A stream of results, such as the keys of a scan, which are fetched as they are needed. It ends after the first error,
-/// unless the call that returns it says otherwise.
+/// A stream of results, such as the keys of a scan, which are fetched as they are needed. It ends after the first
+/// error, unless the call that returns it says otherwise.
 ///
 /// ```no_run
 /// use raftkv_client::{AsyncClient, Error};

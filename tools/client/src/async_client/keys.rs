@@ -96,8 +96,8 @@ impl AsyncClient {
     }
 
     /// Removes all keys from `from` up to `to`, exclusive, at one revision. An empty `to` means unbounded. Returns the number
-    /// of removed keys and the revision. The number is `None` in the rare case that the reply was lost, and the session no
-    /// longer had it.
+    /// of removed keys and the revision. The number is `None` in the rare case that the reply was lost, and the session
+    /// no longer had it.
     pub async fn remove_range(
         &self,
         from: impl AsRef<[u8]>,

@@ -105,7 +105,8 @@ impl AsyncClient {
             let client = self.bound_to(cluster);
             turn.record_writes(|key| draft.writes.contains_key(key));
             if draft.writes.is_empty() {
-                // The closure has seen one revision, which needs no confirmation. A lock that is held now was held then.
+                // The closure has seen one revision, which needs no confirmation. A lock that is held now was held
+                // then.
                 drop(turn);
                 draft.check_fences(&client).await?;
                 return Ok(result);
@@ -176,8 +177,8 @@ impl Draft {
         self.fences.push(Fence { key, token: lock.token(), cluster: lock.cluster(), kind: FenceKind::Lock });
     }
 
-    /// Adds a job to a queue with the commit, and returns the job's key. The job comes after all that were pushed before
-    /// the call of `modify`, and after the closure's earlier ones. Each run of the closure gives it another key.
+    /// Adds a job to a queue with the commit, and returns the job's key. The job comes after all that were pushed
+    /// before the call of `modify`, and after the closure's earlier ones. Each run of the closure gives it another key.
     ///
     /// Only the name of `queue` counts. Like every write of the closure, the job goes to the cluster of `modify`.
     ///
@@ -205,8 +206,8 @@ impl Draft {
     /// runs. If the worker no longer holds the job, `modify` fails with
     /// [`Reason::SessionExpired`](crate::Reason::SessionExpired), and nothing is written.
     ///
-    /// Drop the job after `modify`, whatever its result. That returns the job to the queue unless it was finished. After
-    /// an unknown outcome or a dropped future, either the commit or that return takes effect, but never both.
+    /// Drop the job after `modify`, whatever its result. That returns the job to the queue unless it was finished.
+    /// After an unknown outcome or a dropped future, either the commit or that return takes effect, but never both.
     ///
     /// ```no_run
     /// # async fn example(kv: &raftkv_client::AsyncClient, job: raftkv_client::AsyncJob) -> Result<(), raftkv_client::Error> {
@@ -232,7 +233,8 @@ impl Draft {
     }
 
     fn new(named: &Arc<[Arc<[u8]>]>, read: Entries) -> Self {
-        // Other producers may read the same revision, so the places begin at random. Half the range is left for counting.
+        // Other producers may read the same revision, so the places begin at random. Half the range is left for
+        // counting.
         Self { named: Arc::clone(named), read, writes: BTreeMap::new(), fences: Vec::new(), next_job: random() / 2 }
     }
 

@@ -40,8 +40,8 @@ impl AsyncClient {
     ///   concerns a client that is cut off or paused.
     /// * A session keeps 256 results. Before later writes would displace an unknown outcome, the client gives them
     ///   another session. The old one stays until its writes have their results, or for those five minutes if one was
-    ///   dropped or has returned an unknown outcome. A client has up to 16 sessions, and an outage takes one. If all are
-    ///   taken, writes go on in the newest, which can then settle only its last 256.
+    ///   dropped or has returned an unknown outcome. A client has up to 16 sessions, and an outage takes one. If all
+    ///   are taken, writes go on in the newest, which can then settle only its last 256.
     ///
     /// ```no_run
     /// # async fn example(kv: &raftkv_client::AsyncClient) -> Result<(), raftkv_client::Error> {

@@ -25,8 +25,9 @@ use crate::watch::{Event, WatchOptions};
 /// begun. [`Event::Complete`] follows each group of events; an idle watch delivers nothing.
 ///
 /// The watch outlasts failed and restarted nodes, and waits while none is reachable. A watch that is not read delays
-/// nothing else: it pauses once 1 MiB of events wait, and later resumes where it stopped. If the node no longer has those changes, the watch
-/// delivers another reset. It ends with an error only if no node will serve it, as when the user lacks the permission.
+/// nothing else: it pauses once 1 MiB of events wait, and later resumes where it stopped. If the node no longer has
+/// those changes, the watch delivers another reset. It ends with an error only if no node will serve it, as when the
+/// user lacks the permission.
 ///
 /// If the client has never reached a node, its endpoints may be wrong. The watch then delivers one error after the
 /// client's timeout, and goes on waiting if it is read again.

@@ -12,8 +12,8 @@ use crate::limits::FRAME_BYTES_MAX;
 use crate::machine::{EndpointId, Kind, Number, Pace};
 use crate::pipeline::Submission;
 
-/// How much earlier than the client's own deadline a node must answer a read, in milliseconds. The margin is capped at an eighth of the
-/// remaining time.
+/// How much earlier than the client's own deadline a node must answer a read, in milliseconds. The margin is capped at
+/// an eighth of the remaining time.
 const READ_ANSWER_MS: u32 = 50;
 
 /// An operation that is ready for [`Driver::submit`](super::Driver::submit). Any thread can prepare it.
@@ -44,7 +44,8 @@ impl Operation {
         if !self.is_read {
             return deadline_ms;
         }
-        // A node without a leader holds a read until the deadline and then reports the reason. That reply must arrive in time.
+        // A node without a leader holds a read until the deadline and then reports the reason. That reply must arrive
+        // in time.
         (deadline_ms - READ_ANSWER_MS.min(deadline_ms / 8)).max(1)
     }
 }

@@ -1,10 +1,11 @@
 //! Writing through a follower while the leader is out of reach.
 //!
-//! A redirect that cannot be followed makes the writes of the next second ask to be forwarded. The first write after that
-//! is redirected again. It either finds that the client has connected to the leader meanwhile, or begins another second.
+//! A redirect that cannot be followed makes the writes of the next second ask to be forwarded. The first write after
+//! that is redirected again. It either finds that the client has connected to the leader meanwhile, or begins another
+//! second.
 //!
-//! A client's only address may be that of a load balancer. If the node there has no way to a leader, the client therefore
-//! connects again, which may lead it to another node.
+//! A client's only address may be that of a load balancer. If the node there has no way to a leader, the client
+//! therefore connects again, which may lead it to another node.
 
 use protocol::reply::Reason;
 
@@ -37,8 +38,8 @@ impl Machine {
     /// Sends the operation again at once, after the follower at `from` has redirected it.
     pub(super) fn go_through_follower(&mut self, now: Time, operation: Operation, from: EndpointId) {
         self.forwards_until = now.plus(FORWARDING);
-        // Another of the caller's addresses may lead to the leader, so each period tries the next. The others are dialled
-        // in the background, because no write should wait for an address that may lead nowhere.
+        // Another of the caller's addresses may lead to the leader, so each period tries the next. The others are
+        // dialled in the background, because no write should wait for an address that may lead nowhere.
         for endpoint in self.endpoints.given_and_closed(now) {
             self.connect(now, endpoint);
         }

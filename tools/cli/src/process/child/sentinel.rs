@@ -1,5 +1,6 @@
-//! A helper process that notices Ctrl-C while the command has the terminal. The terminal then signals only the command's
-//! process group, and the command's exit status proves nothing: it may catch the signal, or send it to itself.
+//! A helper process that notices Ctrl-C while the command has the terminal. The terminal then signals only the
+//! command's process group, and the command's exit status proves nothing: it may catch the signal, or send it to
+//! itself.
 
 use std::io::{self, PipeReader, PipeWriter, Read as _};
 use std::os::fd::{AsRawFd as _, RawFd};
