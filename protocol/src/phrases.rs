@@ -2,8 +2,9 @@
 //!
 //! - The status of 0.9.0 has no [causes](crate::cause), so [`causes_of_finding`] derives them. A later node sends its
 //!   causes, and its texts are read only if a node of 0.9.0 has passed them on without those.
-//! - A REFUSAL has the same fields in every version, so the phrases that [`RefusalFacts`] and [`take_cluster`] look for
-//!   are part of the peer protocol. A sender writes them with the constants and functions of this module.
+//! - A REFUSAL has the same fields in every version, so the phrases that [`RefusalFacts`], [`absent_members`] and
+//!   [`take_cluster`] look for are part of the peer protocol. A sender writes them with the constants and functions of
+//!   this module.
 
 use crate::cause::{Advice, FindingCause, PeerRefusal, RefusalSpan};
 use crate::{ClusterId, NodeId};
@@ -17,6 +18,7 @@ pub const OF_CLUSTER: &str = "it belongs to cluster";
 
 const REFUSED_NODE: &str = "refused node ";
 const SENT_BY_CLUSTER: &str = ". Refused by cluster ";
+const ALSO_ABSENT: &str = ". Also absent from the cluster: ";
 const NO_CURRENT_MAJORITY: &str = ". Too many voters have outdated data for an election";
 /// The commands that stand for each admission. The first that a text has decides.
 const ADMISSIONS: [(&str, Advice); 3] = [
@@ -61,6 +63,22 @@ pub fn split_refusal(text: &str) -> Option<(NodeId, RefusalSpan, &str)> {
         let why = text.strip_prefix(&refusal_head(refused, span))?;
         Some((refused, span, why))
     })
+}
+
+/// The sentence of a REFUSAL that names the other members which the sender lacks. It is empty if there are none.
+pub fn also_absent(members: &[NodeId]) -> String {
+    if members.is_empty() {
+        return String::new();
+    }
+    let names = Vec::from_iter(members.iter().map(|id| format!("node {id}")));
+    format!("{ALSO_ABSENT}{}", names.join(", "))
+}
+
+/// The members that [`also_absent`] has named in the text of a REFUSAL. Version 0.9.0 names none.
+pub fn absent_members(text: &str) -> Vec<NodeId> {
+    let Some((_, rest)) = text.split_once(ALSO_ABSENT) else { return Vec::new() };
+    let names = rest.split_once('.').map_or(rest, |(names, _)| names);
+    names.split([' ', ',']).filter_map(node_id).collect()
 }
 
 /// Appends the sender's cluster id to the text of a REFUSAL.

@@ -64,6 +64,14 @@ fn the_refusals_of_0_9_0_state_their_facts() {
 }
 
 #[test]
+fn absent_members_are_read_up_to_the_end_of_their_sentence() {
+    let absent = [NodeId(0), NodeId(12)];
+    assert_eq!(phrases::also_absent(&absent), ". Also absent from the cluster: node 0, node 12");
+    assert_eq!(phrases::absent_members(&format!("{COPY}{}. Start node 3", phrases::also_absent(&absent))), absent);
+    assert_eq!(phrases::absent_members(COPY), []);
+}
+
+#[test]
 fn the_senders_cluster_is_appended_as_0_9_0_does() {
     let mut text = WAITS.to_owned();
     phrases::append_cluster(&mut text, ClusterId(0xb));

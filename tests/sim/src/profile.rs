@@ -359,7 +359,11 @@ impl Profile {
             // A step has faults for a few seconds only.
             fault_every: Span::millis(Random::of(seed, "deployment").pick(&[300, 700])),
             scarce_memory: Random::of(seed, "scarce memory").chance(400),
-            favoured: if seed % 8 == 7 { Action::set_of(&[Action::Add, Action::Fork]) } else { 0 },
+            favoured: match seed % 8 {
+                6 => Action::set_of(&[Action::Add, Action::Promote, Action::Outgrow]),
+                7 => Action::set_of(&[Action::Add, Action::Fork]),
+                _ => 0,
+            },
             ..Self::draw(seed).without_damage()
         }
     }

@@ -27,6 +27,14 @@ fn a_member_keeps_its_history_from_a_rolled_back_majority_c284() {
     }
 }
 
+#[test]
+fn copies_that_were_a_majority_keep_their_files_c136() {
+    let favoured = Action::set_of(&[Action::Add, Action::Promote, Action::Outgrow]);
+    for seed in 0..amount(2, 100) {
+        runs::run(Profile { favoured, ..Profile::deployment(seed) }).unwrap_or_else(|line| panic!("{line}"));
+    }
+}
+
 /// In one run, a member call reaches a node that is short of memory, and the shortage is one that delays writes.
 #[test]
 #[cfg(debug_assertions)]
@@ -46,7 +54,7 @@ fn sabotage_of_deployments_is_found() {
     use base::sabotage::Bug;
     use raftkv_sim::profile::Action::*;
     // Each search begins at a seed that finds its bug. If a change moves that seed, the favoured actions keep it short.
-    let searches: [(Bug, &str, &[Action], u64); 20] = [
+    let searches: [(Bug, &str, &[Action], u64); 21] = [
         (Bug::IdReused, "C-130", &[Add, Remove], 0),
         (Bug::RankTakenForId, "C-130: a member is the node at its peer URL", &[StartStray], 11),
         (Bug::LearnerGetsVote, "C-131", &[Add, Damage], 1),
@@ -62,6 +70,7 @@ fn sabotage_of_deployments_is_found() {
         (Bug::RefusalForgotten, "C-38: a member", &[Add, Fork], 1),
         (Bug::CompactedTermsUnnamed, "C-38: a member", &[Add, Fork], 1),
         (Bug::StaleDirectoryStays, "C-136", &[RollBack], 0),
+        (Bug::ServedCopyRenewed, "C-136: copies that can commit", &[Add, Promote, Outgrow], 0),
         (Bug::ForcedAgain, "C-137", &[Force], 0),
         (Bug::ForcedClusterYields, "C-137: the deployer's own cluster", &[Force], 0),
         (Bug::TokenIgnored, "C-137: the deployer's own cluster", &[Rebuild], 352),

@@ -1,5 +1,6 @@
 //! Tests whether a member's data directory or its `--initial-*` flags decide at a restart.
 
+use std::ops::Range;
 use std::process::Command;
 
 use serde_json::json;
@@ -234,6 +235,76 @@ fn a_founder_keeps_the_writes_since_its_rollback_for_the_operator_c136() {
     let [data, file] = [data, deployed.path("forked.snap")].map(|path| path.display().to_string());
     let saved = deployed.cluster.ok(&["recover", "save", &data, &file]);
     assert!(saved.contains("saved 1 key"), "{saved}");
+}
+
+/// Three founders whose cluster has grown to five, all stopped, and their flags. The first `copies` founders have got
+/// back their directories from before the growth.
+fn outgrown(name: &str, copies: usize) -> (Deployed, Vec<String>) {
+    let mut deployed = Deployed::prepare(name, 5);
+    deployed.cluster.founders = 3;
+    let mut flags = Vec::from_iter((0..3).map(|node| deployed.flags(node, ["http"; 2])));
+    deployed.start_plain("");
+    for node in 0..copies {
+        stop(&mut deployed, node);
+        let paths = ["node", "copy"].map(|kind| deployed.path(&format!("{kind}-{node}")));
+        assert!(Command::new("cp").arg("-r").args(paths).status().expect("cp runs").success());
+    }
+    (0..copies).for_each(|node| deployed.start(node, &flags[node]));
+    (0..3).for_each(|node| deployed.wait_until_ready(node));
+    for node in 3..5 {
+        let member = json!({ "peerURLs": [format!("http://{}", deployed.cluster.ports.peer(node))] });
+        let add = || Gateway::connect(&deployed.cluster, 2).try_call("cluster/member/add", member.clone());
+        wait_until(LONG, "the member is added", || add().is_ok());
+        deployed.cluster.founders = node + 1;
+        flags.push(format!("{} --initial-cluster-state=existing", deployed.flags(node, ["http"; 2])));
+        deployed.start(node, &flags[node]);
+        deployed.wait_until_ready(node);
+    }
+    Gateway::connect(&deployed.cluster, 2).put("grown", "v");
+    (0..5).for_each(|node| stop(&mut deployed, node));
+    for node in 0..copies {
+        let [data, copy] = ["node", "copy"].map(|kind| deployed.path(&format!("{kind}-{node}")));
+        std::fs::remove_dir_all(&data).and_then(|()| std::fs::rename(&copy, &data)).expect("the copy is put back");
+    }
+    (deployed, flags)
+}
+
+fn start_until_ready(deployed: &mut Deployed, flags: &[String], nodes: Range<usize>) {
+    nodes.clone().for_each(|node| deployed.start(node, &flags[node]));
+    nodes.for_each(|node| deployed.wait_until_ready(node));
+}
+
+fn has_key(deployed: &Deployed, node: usize, key: &str) -> bool {
+    let read = Gateway::connect(&deployed.cluster, node).call("kv/range", json!({ "key": b64(key) }));
+    read["kvs"][0].is_object()
+}
+
+#[test]
+fn founders_that_have_served_on_old_copies_keep_their_writes_for_the_operator_c136() {
+    let (mut deployed, flags) = outgrown("enrolment-outgrown", 2);
+    start_until_ready(&mut deployed, &flags, 0..2);
+    Gateway::connect(&deployed.cluster, 0).put("forked", "v");
+    (0..2).for_each(|node| stop(&mut deployed, node));
+    start_until_ready(&mut deployed, &flags, 2..5);
+
+    // Each copy meets the leader alone, and in a process that has committed nothing.
+    for (node, flags) in flags.iter().enumerate().take(2) {
+        deployed.start(node, flags);
+        assert_eq!(deployed.cluster.wait_exit(node, LONG), Some(78));
+        deployed.wait_for_line(node, "`raftkv recover save` can write those writes to a file");
+    }
+    let [data, file] = ["node-0", "forked.snap"].map(|name| deployed.path(name).display().to_string());
+    let saved = deployed.cluster.ok(&["recover", "save", &data, &file]);
+    assert!(saved.contains("saved 1 key"), "{saved}");
+    assert!(has_key(&deployed, 2, "grown") && !has_key(&deployed, 2, "forked"));
+}
+
+#[test]
+fn one_founder_on_an_old_copy_fetches_the_data_anew_c136() {
+    let (mut deployed, flags) = outgrown("enrolment-renewed", 1);
+    start_until_ready(&mut deployed, &flags, 1..5);
+    start_until_ready(&mut deployed, &flags, 0..1);
+    assert!(deployed.log(0).contains("its data directory is an old copy") && has_key(&deployed, 0, "grown"));
 }
 
 /// Starts node 0 as a founder, and node 1 as a joiner that waits to be added.

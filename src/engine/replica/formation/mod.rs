@@ -427,6 +427,14 @@ impl Formation {
         self.starts_of(member).is_some()
     }
 
+    /// The members besides `refused` that this node lacks: they are not connected, or `follows` denies that they share
+    /// its history.
+    fn absent_members(&self, refused: NodeId, follows: impl Fn(NodeId) -> bool) -> Vec<NodeId> {
+        let others = self.members.iter().filter(|member| member.id != self.id && member.id != refused);
+        let absent = others.filter(|member| !self.is_disk_connected(member) || !follows(member.id));
+        absent.map(|member| member.id).collect()
+    }
+
     /// The member's start count, if it is connected with exactly this disk id.
     pub(super) fn starts_of(&self, member: &Member) -> Option<u64> {
         let hello = &self.links.get(&member.id)?.hello;

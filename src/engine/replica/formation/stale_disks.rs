@@ -1,6 +1,17 @@
 //! Detects stale data directories: copies, restored backups and rollbacks that lack acknowledged data (C-38, C-78).
 //! Only a leader may declare a directory stale because of its start history. `node/links/copy_check.rs` detects copies
 //! by address.
+//!
+//! Under etcd's flags, a stale node replaces its directory by itself, unless that may have writes which the cluster
+//! lacks (C-136). The logs cannot show this, because the leader has usually compacted the place where they part. But a
+//! commit takes a majority, so the refusal names the other absent members, and the stale node counts its own voters:
+//!
+//! ```text
+//! voters of the cluster   voters of node 0   absent
+//! 0 1 2 3 4               0 1 2              0         node 0 fetches the data anew
+//! 0 1 2 3 4               0 1 2 3 4          0 1       so do both
+//! 0 1 2 3 4               0 1 2              0 1       they may have served, and keep their files
+//! ```
 
 use base::exit;
 use base::time::Time;
@@ -28,7 +39,14 @@ pub fn admit(hello: &Hello, formation: &Formation, raft: Option<&Raft>) -> Resul
     let leads = raft.is_some_and(has_committed);
     let renewal = || renewal(hello, raft?, formation);
     match formation.admit(hello) {
-        Err(NotAdmitted::MissingStart(node)) if leads => Err(renewal().unwrap_or(NotAdmitted::Outrun(node))),
+        Err(NotAdmitted::MissingStart(node)) if leads => match renewal() {
+            // The record of the start lasts, so the decision can wait for a leader that has its majority. Any member
+            // that is away for a moment would otherwise keep the node from fetching the data anew.
+            Some(NotAdmitted::Outdated { absent, .. }) if is_majority(formation, node, &absent) => {
+                Err(NotAdmitted::MissingStart(node))
+            }
+            renewal => Err(renewal.unwrap_or(NotAdmitted::Outrun(node))),
+        },
         Ok(()) if raft.is_some_and(|raft| has_forgotten(hello, raft, formation)) => {
             let is_copy = formation.connected_disks().any(|disk| disk == (hello.node, hello.incarnation));
             let for_good = if is_copy { NotAdmitted::Outrun(hello.node) } else { NotAdmitted::ShortLog(hello.node) };
@@ -48,8 +66,18 @@ fn renewal(hello: &Hello, raft: &Raft, formation: &Formation) -> Option<NotAdmit
     if hello.advertised()?.peer_address != member.peer_address {
         return None;
     }
-    let is_connected = formation.is_disk_connected(member);
-    Some(if is_connected { NotAdmitted::MissingStart(hello.node) } else { NotAdmitted::Outdated(hello.node) })
+    if formation.is_disk_connected(member) {
+        return Some(NotAdmitted::MissingStart(hello.node));
+    }
+    let follows = |id| raft.peer(id).is_some_and(|peer| peer.follows_closely() && !peer.has_refuted);
+    Some(NotAdmitted::Outdated { node: hello.node, absent: formation.absent_members(hello.node, follows) })
+}
+
+/// Whether the `stale` node and the `absent` members are a majority of the voters that this node knows.
+fn is_majority(formation: &Formation, stale: NodeId, absent: &[NodeId]) -> bool {
+    let voters = &formation.configuration().voters;
+    let apart = voters.iter().filter(|voter| voter.id == stale || absent.contains(&voter.id));
+    2 * apart.count() > voters.len()
 }
 
 /// Leader only: whether the peer has lost entries that it acknowledged in this term. A low index in its HELLO counts as
@@ -76,17 +104,21 @@ pub fn check_starts(effects: &mut Effects, raft: &Raft, formation: &mut Formatio
     // A rolled-back peer receives the refusal when it reconnects.
     let rolled_back = raft.peers().iter().filter(|peer| peer.is_rolled_back).map(|peer| peer.id);
     effects.disconnect.extend(rolled_back.filter(|node| formation.is_connected(*node)));
-    if let Some(follower) = rollbacks::outrun_by(raft) {
-        let text = format!(
-            "node {follower} holds entries that this node, the leader of term {}, does not have any more: its data \
-             directory, or its whole machine, was rolled back. This node exits",
-            raft.term()
-        );
-        // Under etcd's flags, the node fetches the data anew (C-136).
-        let may_renew = settings.enrolment.is_some() && !formation.has_moved();
-        let mark = if may_renew { Mark::Replaced } else { Mark::Stale };
-        effects.stop = Some(Stop { exit_code: exit::REFUSED, text, mark: Some(mark) });
+    let Some(follower) = rollbacks::outrun_by(raft) else { return };
+    let why = format!(
+        "node {follower} holds entries that this node, the leader of term {}, does not have any more: its data \
+         directory, or its whole machine, was rolled back",
+        raft.term()
+    );
+    let is_sole_voter = is_majority(formation, formation.id(), &[]);
+    if is_sole_voter {
+        effects.stop = Some(stop_with_own_writes(&why));
+        return;
     }
+    // Under etcd's flags, the node fetches the data anew (C-136).
+    let may_renew = settings.enrolment.is_some() && !formation.has_moved();
+    let mark = if may_renew { Mark::Replaced } else { Mark::Stale };
+    effects.stop = Some(Stop { exit_code: exit::REFUSED, text: format!("{why}. This node exits"), mark: Some(mark) });
 }
 
 /// What follows from a message that is kept from Raft.
@@ -114,7 +146,10 @@ pub fn intercept_other_history(
     let is_alone =
         |members: &Configuration| matches!(&members.voters[..], [only] if (only.id, only.incarnation) == own);
     let leads = matches!(envelope.message, Message::AppendEntries(_) | Message::InstallSnapshot(_));
-    let stop = |proof: String| Some(stop_as_rolled_back(&proof));
+    let stop = |proof: String| {
+        let why = format!("{proof}, although this node knows of no other voter: its data directory was rolled back");
+        Some(Intercepted::Stop(stop_with_own_writes(&why)))
+    };
     // A sole voter votes for nobody else, so no other node can lead.
     let rivals_sole_voter = leads && is_alone(raft.configuration()) && term >= raft.term();
     // If this node has been in a pair, the rival may be the copy. The refutations then compare the epochs (C-387).
@@ -159,15 +194,15 @@ pub fn intercept_other_history(
     Some(Intercepted::Nothing)
 }
 
-/// Only this directory has the writes of its time alone, so the node does not replace it, even under etcd's flags.
-fn stop_as_rolled_back(proof: &str) -> Intercepted {
+/// The exit of a node that may have served on a stale directory. It keeps its files, even under etcd's flags (C-136).
+fn stop_with_own_writes(why: &str) -> Stop {
     let text = format!(
-        "{proof}, although this node knows of no other voter: its data directory was rolled back. The writes that it \
-         has acknowledged since then are not in the cluster. Keep the directory until you have chosen. If the other \
-         nodes have a leader, `raftkv recover save` can write those writes to a file, and a start with an empty \
-         directory gives them up. Otherwise, stop them, and run `raftkv recover plan` on all directories"
+        "{why}. The writes that it has acknowledged since then are not in the cluster. Keep the directory until you \
+         have chosen. If the other nodes have a leader, `raftkv recover save` can write those writes to a file, and a \
+         start with an empty directory gives them up. Otherwise, stop them, and run `raftkv recover plan` on all \
+         directories"
     );
-    Intercepted::Stop(Stop { exit_code: exit::REFUSED, text, mark: Some(Mark::Stale) })
+    Stop { exit_code: exit::REFUSED, text, mark: Some(Mark::Stale) }
 }
 
 /// Names the node that has writes which a leader lacks, and the operator's two choices (C-284).
@@ -222,7 +257,13 @@ pub fn stop_if_outdated(
         Reason::ShortLog if may_renew => (Some(Mark::ShortLog), ". This node exits"),
         Reason::Outrun if !refusal.facts.is_permanent => (None, ". This node exits"),
         Reason::Outrun | Reason::ShortLog => (Some(Mark::Stale), ". This node exits"),
-        Reason::Replaced if may_renew && is_member => (Some(Mark::Replaced), ""),
+        Reason::Replaced if may_renew && is_member => {
+            if is_majority(formation, formation.id(), &refusal.absent) {
+                let why = "This node may have served apart from the cluster, after its data directory was put back";
+                return Some(stop_with_own_writes(&format!("{}. {why}", refusal.finding.text)));
+            }
+            (Some(Mark::Replaced), "")
+        }
         Reason::Replaced | Reason::Removed => (Some(Mark::Removed), ". This node exits; its data is kept"),
         _ => return None,
     };

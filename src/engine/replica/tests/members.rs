@@ -304,7 +304,10 @@ fn the_time_to_mount_a_volume_begins_when_the_empty_disk_appears_c33() {
 
     rig.connect(0, 2).expect("a member without a vote");
     (0..40).for_each(|_| rig.pass(Span::millis(50)));
-    assert_eq!(rig.replicas[0].admit(&old), Err(NotAdmitted::Replaced { node: NodeId(2), by: Incarnation(999) }));
+    assert_eq!(
+        rig.replicas[0].admit(&old),
+        Err(NotAdmitted::Replaced { node: NodeId(2), by: Incarnation(999), absent: Vec::new() })
+    );
     let mut retired = old.clone();
     retired.initial_members.iter_mut().for_each(|member| member.peer_address = "retired:1".to_owned());
     assert_eq!(rig.replicas[0].admit(&retired), Err(NotAdmitted::Removed(NodeId(2))));

@@ -165,6 +165,48 @@ fn only_a_leader_stops_a_process_that_lacks_an_accepted_start_c38() {
     assert_eq!(rig.replicas[0].admit(&begun_anew), Ok(()), "a list of one start proves nothing");
 }
 
+/// The HELLO of a copy of `node` under etcd's flags, which advertises no client address.
+fn copy_by_url(rig: &Rig, node: usize) -> Hello {
+    let mut copy = process(rig, node, &[1, 7]);
+    copy.initial_members[0].client_address.clear();
+    copy
+}
+
+#[test]
+fn a_leader_without_its_majority_tells_no_copy_to_fetch_the_data_anew_c136() {
+    let mut rig = cluster();
+    let copy = copy_by_url(&rig, 2);
+    rig.cut_off(2);
+    assert_eq!(rig.replicas[0].admit(&copy), Err(NotAdmitted::Outdated { node: NodeId(2), absent: Vec::new() }));
+    rig.replicas[0].step(rig.now, Input::Disconnected(NodeId(1)));
+    assert!(rig.leads(0));
+    assert_eq!(rig.replicas[0].admit(&copy), Err(NotAdmitted::MissingStart(NodeId(2))));
+}
+
+#[test]
+fn a_stale_node_keeps_its_files_if_it_is_a_majority_with_the_absent_members_c136() {
+    // Version 0.9.0 names no absent members.
+    let cases: [(u32, &[u32], Mark); 6] = [
+        (1, &[], Mark::Stale),
+        (2, &[], Mark::Replaced),
+        (3, &[], Mark::Replaced),
+        (3, &[1], Mark::Stale),
+        (3, &[3, 4], Mark::Replaced),
+        (5, &[1], Mark::Replaced),
+    ];
+    for (voters, absent, mark) in cases {
+        let (node, absent) = (NodeId(0), Vec::from_iter(absent.iter().copied().map(NodeId)));
+        let replaced = NotAdmitted::Replaced { node, by: Incarnation(999), absent: absent.clone() };
+        for refusal in [NotAdmitted::Outdated { node, absent }, replaced] {
+            let mut rig = Rig::led(voters);
+            let (reason, text) = (refusal.reason(), refusal.to_string());
+            rig.replicas[0].step(rig.now, Input::TurnedAway { by: Some(NodeId(2)), reason, text });
+            let stop = effects_of_leader(&mut rig).stop.expect("it stops");
+            assert_eq!(stop.mark, Some(mark), "{voters} voters: {refusal}");
+        }
+    }
+}
+
 #[test]
 fn a_copy_that_no_leader_accepts_does_not_lock_the_original_out_c38() {
     let mut rig = cluster();

@@ -20,10 +20,12 @@ pub enum Action {
     Revert,
     /// A rollback of all voters but one. It occurs only where it is favoured.
     Fork,
+    /// A rollback of a majority to a time before the cluster grew. It occurs only where it is favoured.
+    Outgrow,
 }
 
 /// Each action with its weight.
-const WEIGHTS: [(Action, usize); 14] = [
+const WEIGHTS: [(Action, usize); 15] = [
     (Action::Add, 5),
     (Action::Promote, 1),
     (Action::Remove, 1),
@@ -38,6 +40,7 @@ const WEIGHTS: [(Action, usize); 14] = [
     (Action::Restore, 1),
     (Action::Revert, 0),
     (Action::Fork, 0),
+    (Action::Outgrow, 0),
 ];
 
 impl Action {

@@ -14,6 +14,7 @@ use protocol::{Entry, NodeId, RequestId, UserId};
 
 use super::forks::Fork;
 use super::live_copies::LiveCopies;
+use super::outgrown::Volume;
 use super::startup::dir;
 use super::strangers::Strangers;
 use super::{Action, DiskHistory, host_at, peer_address, peer_url};
@@ -36,6 +37,8 @@ pub struct Deployer {
     pub(super) faults_until: Time,
     pub(super) strangers: Strangers,
     pub(super) live_copies: LiveCopies,
+    /// The copies of a majority that are put back once the cluster has outgrown it.
+    pub(super) volumes: Vec<Volume>,
     /// The links that hide a host from its cluster, whatever other partitions come and go.
     pub cut: BTreeSet<(u32, u32)>,
     cut_until: Option<Time>,
@@ -79,6 +82,8 @@ pub(super) enum Step {
         rolled_back: u32,
     },
     Fork(Fork),
+    /// These hosts run on copies from a time when they were a majority. The deployer waits until all have exited.
+    Outgrown(Vec<u32>),
     /// The backup is restored on the last host too, once the faults are over.
     Restore {
         skipped: u32,
@@ -149,6 +154,7 @@ impl World {
             }
             Step::Restore { skipped, backup } => self.restore_host(skipped, &backup),
             Step::Fork(fork) => return self.continue_fork(fork),
+            Step::Outgrown(hosts) => return self.continue_outgrown(hosts),
             // The limit of a stopped member still binds (C-98), so one that was short of memory would keep the
             // store full.
             Step::Add(host) if self.is_ready_voter_of_three(host) && !self.profile.scarce_memory => {
@@ -221,6 +227,7 @@ impl World {
         deployer.acknowledged.truncate(deployer.kept);
         deployer.removed.clear();
         deployer.live_copies = LiveCopies::default();
+        deployer.volumes.clear();
     }
 
     /// Restarts a running member with misleading flags. Founders are spared, because they would never form a cluster if
@@ -318,6 +325,7 @@ impl World {
                 step
             }
             Action::Fork => self.copy_majority(member, &membership)?,
+            Action::Outgrow => self.outgrow(&membership)?,
             Action::StartStray if membership.voters.len() >= 3 => self.start_stray(other, &membership)?,
             Action::Force if self.has_all_writes(member) && !self.has_force_flag(member) => self.force(member),
             Action::Abandon => {
@@ -396,13 +404,15 @@ impl World {
     fn hide(&mut self, host: u32) {
         let now = self.queue.now();
         self.nodes[host as usize].flags.as_mut().expect("it is installed").is_existing |= self.random.chance(300);
-        self.cut_off(host, Span::secs(8));
+        self.cut_off(&[host], Span::secs(8));
         self.deployer.restarts = [1, 10, 11, 12].map(|seconds| (now + Span::secs(seconds), host)).into();
         self.deployer.faults_until = now + Span::secs(13);
     }
 
-    pub(super) fn cut_off(&mut self, host: u32, duration: Span) {
-        self.deployer.cut = links_of(host, self.profile.nodes);
+    /// Cuts the links between these hosts and all others.
+    pub(super) fn cut_off(&mut self, hosts: &[u32], duration: Span) {
+        let links = hosts.iter().flat_map(|host| links_of(*host, self.profile.nodes));
+        self.deployer.cut = links.filter(|(from, to)| hosts.contains(from) != hosts.contains(to)).collect();
         self.network.partition(&mut self.queue, self.deployer.cut.clone());
         self.deployer.cut_until = Some(self.queue.now() + duration);
     }
@@ -466,7 +476,7 @@ impl World {
     }
 
     /// The flags that `etcdctl member add` prints, which have no token.
-    fn joiner_flags(&self, host: u32) -> Flags {
+    pub(super) fn joiner_flags(&self, host: u32) -> Flags {
         Flags { token: "etcd-cluster".to_owned(), is_existing: true, ..self.flags(host) }
     }
 
@@ -645,6 +655,7 @@ impl World {
         match step {
             Some(Step::Outage(member, _)) => return Some(format!("no write is acknowledged without h{member}")),
             Some(Step::Stuck { best, .. }) => return Some(format!("h{best} names no way out of a rollback")),
+            Some(Step::Outgrown(hosts)) => return Some(format!("C-136: a copy still runs on one of {hosts:?}")),
             Some(Step::Fork(_)) => {
                 return Some("C-284: the majority does not serve, or the fork is not named".to_owned());
             }

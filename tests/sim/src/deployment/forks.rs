@@ -92,7 +92,7 @@ impl World {
 
     /// Whether two histories may be running, which can use the same terms.
     pub(super) fn is_forked(&self) -> bool {
-        matches!(self.deployer.step, Some(Step::Fork(_)))
+        matches!(self.deployer.step, Some(Step::Fork(_) | Step::Outgrown(_)))
     }
 
     /// Returns how long the intact member is cut off.
@@ -109,7 +109,7 @@ impl World {
             self.restart(intact);
         }
         let apart_for = Span::secs(self.random.pick(&[5, 40]));
-        self.cut_off(intact, apart_for);
+        self.cut_off(&[intact], apart_for);
         apart_for
     }
 

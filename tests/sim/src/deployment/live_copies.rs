@@ -76,7 +76,7 @@ impl World {
         self.deployer.live_copies.reverted.push(disk);
         // Alone, the copy gets a longer log, later terms and snapshots.
         let alone_for = Span::secs(self.random.pick(&[0, 4, 25]));
-        self.cut_off(host, alone_for);
+        self.cut_off(&[host], alone_for);
         let faults_for = self.random.pick(&[Span::ZERO, Span::secs(3), alone_for + Span::secs(3)]);
         self.deployer.faults_until = self.queue.now() + faults_for;
         Some(step)

@@ -6,14 +6,15 @@
 //!
 //! The [`deployer`] takes one step at a time. Faults strike during the first part of each step. After them, the cluster
 //! must reach the state that the deployer wants, with every acknowledged write, whatever the [`strangers`] do.
-//! [`live_copies`] and [`forks`] have the rollbacks that no start record reveals, and [`checks`] has the other
-//! invariants.
+//! [`live_copies`] and [`forks`] have the rollbacks that no start record reveals, and [`outgrown`] those of a former
+//! majority. [`checks`] has the other invariants.
 
 mod action;
 mod checks;
 mod deployer;
 mod forks;
 mod live_copies;
+mod outgrown;
 mod startup;
 mod strangers;
 
@@ -41,6 +42,7 @@ pub const MARKS: &[&str] = &[
     "deployment: a stale directory was set aside",
     "deployment: a stranger ran",
     "deployment: a stray had a member's rank",
+    "deployment: copies that had served together were given up",
     "node: snapshot fetched",
 ];
 

@@ -121,7 +121,12 @@ impl World {
                 base::mark!("deployment: a copy of a sole voter was given up");
                 return self.replace_directory(host);
             }
+            Some(Mark::Stale) if self.is_outgrown(host) => {
+                self.uninstall(host);
+                return;
+            }
             Some(Mark::Replaced) => {
+                self.check_not_outgrown(host);
                 self.check_outdated(host, stop);
                 let own = node.running().replica.hello();
                 let former = FormerIdentity { cluster: own.cluster, incarnation: own.incarnation };

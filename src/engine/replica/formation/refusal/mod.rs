@@ -40,7 +40,8 @@ pub enum NotAdmitted {
     /// Both nodes are founders under etcd's flags, with different lists. Each list has the founder's own address first.
     OtherFounders { node: NodeId, theirs: Vec<String>, ours: Vec<String> },
     /// The peer runs under etcd's flags on a data directory that was rolled back, and must fetch the data anew (C-136).
-    Outdated(NodeId),
+    /// `absent` has the other members that this node lacks, with which the peer may have served.
+    Outdated { node: NodeId, absent: Vec<NodeId> },
     /// The peer's data directory was removed from the cluster (C-35).
     Removed(NodeId),
     /// The peer's data directory has been replaced, and its node id now votes with the new directory (C-33).
@@ -48,6 +49,8 @@ pub enum NotAdmitted {
         node: NodeId,
         /// The member's current disk id.
         by: Incarnation,
+        /// As in [`NotAdmitted::Outdated`].
+        absent: Vec<NodeId>,
     },
     /// The peer's start history lacks a process start that this node has recorded. Its directory may be stale, which
     /// only a leader decides (C-38).
@@ -110,7 +113,7 @@ impl NotAdmitted {
             | NotAdmitted::NotNamed { .. }
             | NotAdmitted::NotInSettings { .. } => Reason::WrongCluster,
             NotAdmitted::Removed(_) => Reason::Removed,
-            NotAdmitted::Replaced { .. } | NotAdmitted::Outdated(_) => Reason::Replaced,
+            NotAdmitted::Replaced { .. } | NotAdmitted::Outdated { .. } => Reason::Replaced,
             NotAdmitted::Outrun(_) | NotAdmitted::Copy(_) => Reason::Outrun,
             NotAdmitted::ShortLog(_) => Reason::ShortLog,
             NotAdmitted::OldVersion(_) | NotAdmitted::LacksLevel { .. } => Reason::Version,
@@ -132,7 +135,7 @@ impl NotAdmitted {
             | NotAdmitted::NoPlace { node, .. }
             | NotAdmitted::NotFormed { node, .. }
             | NotAdmitted::OtherFounders { node, .. }
-            | NotAdmitted::Outdated(node)
+            | NotAdmitted::Outdated { node, .. }
             | NotAdmitted::Removed(node)
             | NotAdmitted::Replaced { node, .. }
             | NotAdmitted::MissingStart(node)

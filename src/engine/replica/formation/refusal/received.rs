@@ -12,6 +12,8 @@ pub(in crate::replica) struct ReceivedRefusal {
     pub finding: Finding,
     /// The facts on which this node has to act (C-38, C-139, C-177).
     pub facts: RefusalFacts,
+    /// The other members that the peer lacks, if it tells this node to fetch the data anew (C-136).
+    pub absent: Vec<NodeId>,
 }
 
 impl ReceivedRefusal {
@@ -31,6 +33,6 @@ impl ReceivedRefusal {
             finding.causes.push(FindingCause::RefusedBy(PeerRefusal::explained_after(&head, peer, span)));
         }
         finding.causes.extend(phrases::advice(&finding.text));
-        ReceivedRefusal { finding, facts: RefusalFacts::of(sent) }
+        ReceivedRefusal { finding, facts: RefusalFacts::of(sent), absent: phrases::absent_members(sent) }
     }
 }

@@ -13,8 +13,7 @@ fn all_refusals() -> Vec<NotAdmitted> {
     let (node, own) = (REFUSED, REFUSING);
     let (theirs, ours) = (ClusterId(0xa), ClusterId(0xb));
     let address = || "a:1".to_owned();
-    let of_node =
-        [OwnNumber, NotAMember, Waits, Reserved, Outdated, Removed, MissingStart, Copy, OldVersion, Outrun, ShortLog];
+    let of_node = [OwnNumber, NotAMember, Waits, Reserved, Removed, MissingStart, Copy, OldVersion, Outrun, ShortLog];
     let mut all = Vec::from(of_node.map(|refusal| refusal(node)));
     all.extend([
         Recovering(node),
@@ -27,7 +26,8 @@ fn all_refusals() -> Vec<NotAdmitted> {
         NoPlace { node, address: address(), is_listed: true },
         NotFormed { node, address: address() },
         OtherFounders { node, theirs: vec![address()], ours: vec!["b:1".to_owned()] },
-        Replaced { node, by: Incarnation(7) },
+        Outdated { node, absent: vec![NodeId(0), NodeId(3)] },
+        Replaced { node, by: Incarnation(7), absent: Vec::new() },
         LacksLevel { node, level: 11 },
         HasCluster { node, own },
         NoCluster { node, own },

@@ -122,14 +122,16 @@ impl NotAdmitted {
                 ours[0],
                 ours.join(", ")
             ),
-            NotAdmitted::Outdated(node) => {
-                format!("its data directory is an old copy, and lacks what node {node} has acknowledged since")
-            }
+            NotAdmitted::Outdated { node, absent } => format!(
+                "its data directory is an old copy, and lacks what node {node} has acknowledged since{}",
+                phrases::also_absent(absent)
+            ),
             NotAdmitted::Removed(_) => "it was removed from the cluster".to_owned(),
-            NotAdmitted::Replaced { by, .. } => format!(
+            NotAdmitted::Replaced { by, absent, .. } => format!(
                 "the cluster has replaced this data directory by a new one, disk {:016x}. The member's current data \
-                 is in the new directory; if a volume was mounted late, it lies beneath the mount point",
-                by.0
+                 is in the new directory; if a volume was mounted late, it lies beneath the mount point{}",
+                by.0,
+                phrases::also_absent(absent)
             ),
             NotAdmitted::MissingStart(_) => {
                 "its data directory has no record of one of the node's earlier runs, so it may \
