@@ -35,7 +35,7 @@ pub struct Witness {
     pub bucket: String,
     /// The beginning of the objects' names.
     pub prefix: String,
-    /// A random number that follows the prefix. Objects under an earlier id mean nothing.
+    /// A partly random number that follows the prefix. Objects under an earlier id mean nothing.
     pub id: u64,
 }
 

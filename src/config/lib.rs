@@ -48,7 +48,7 @@ pub use etcd::{CommandLine, EtcdArgs, founder, help as etcd_help};
 pub use identity::{Identity, IdentityArgs, identity};
 pub use logging::LogSinks;
 pub use own_node::OwnNode;
-pub use planned::{MemberArgs, PlannedMember, PlannedNode, node_limits};
+pub use planned::{MemberArgs, PlannedMember, PlannedNode, node_limits, node_witness};
 use raftkv::runtime::{Config, EtcdMember, InstanceRole, ReadsBy, RequestConfig, WitnessAccess, locate_witness};
 pub use settings::Settings;
 use source::MergedSettings;

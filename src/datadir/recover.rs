@@ -24,7 +24,7 @@ use protocol::{ClusterId, Index};
 use storage::snapshot::SnapshotError;
 use storage::wal::WalError;
 
-pub use closing::{Closing, Epochs};
+pub use closing::{Closing, Epochs, WitnessBucket};
 pub use plan::{Plan, plan};
 pub use save::{Saved, save, save_on};
 pub use sole_member::sole_member;

@@ -31,6 +31,7 @@ use crate::data_directory::{DataDirectory, FREEZE_FILE, LOG_FILES, SNAPSHOT_FILE
 
 pub use error::RestoreError;
 pub(crate) use loaded::LoadedState;
+pub(crate) use restored::witness_epoch;
 pub use restored::{Origin, RestoredNode};
 
 /// The temporary copy of a streamed backup, kept until it has been verified and rewritten.
@@ -293,8 +294,8 @@ fn make(
     set_owner(dir).map_err(RestoreError::io("change the owner of the files in", dir))?;
     directory.sync()?;
     directory.leave(State::Restoring)?;
-    let drops_witness = backup.configuration().is_some_and(|old| old.pairing.witness.is_some());
-    Ok(RestoredNode { source: backup.summary(), cluster: beginning.identity.cluster, origin, drops_witness })
+    let dropped_witness = backup.configuration().as_deref().and_then(witness_epoch);
+    Ok(RestoredNode { source: backup.summary(), cluster: beginning.identity.cluster, origin, dropped_witness })
 }
 
 /// Writes the meta files of a node that begins with a snapshot, whose source has the feature level `level`.

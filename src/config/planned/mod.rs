@@ -10,10 +10,14 @@ use std::path::{Path, PathBuf};
 use base::limits::memory::{Budgets, Shape, default_io_threads};
 use etcd_format::NodeLimits;
 use notation::{decode, read_at_most, set_variable_of};
+use protocol::pair::Witness;
+use raftkv::runtime::WitnessAccess;
 
 use crate::etcd::MemberHost;
 use crate::source::{MergedSettings, variable};
-use crate::{ConfigError, EtcdArgs, ServeArgs, Settings, check, preflight, quota};
+use crate::{
+    ConfigError, EtcdArgs, Identity, ServeArgs, Settings, check, paths, preflight, quota, witness, witness_access,
+};
 
 const HEADING: &str = "The settings of this host's member";
 /// One of these variables shows that the process has the environment of a member.
@@ -133,6 +137,23 @@ impl PlannedNode {
 /// Returns the limits of a node on this machine, by this settings file and the variables. No other setting is checked.
 pub fn node_limits(file: Option<&Path>) -> Result<NodeLimits, ConfigError> {
     Ok(limits_within(&merged(file, None)?, diagnostics::memory_limit()))
+}
+
+/// Returns the witness of this settings file and the variables, if they are the settings of that node. A restore into
+/// another directory than theirs only borrows them, and may be a drill (C-393).
+pub fn node_witness(file: Option<&Path>, node: &Identity) -> Result<Option<(Witness, WitnessAccess)>, ConfigError> {
+    let typed = merged(file, None)?;
+    // The node logs these when it starts.
+    let warnings = &mut Vec::new();
+    let data = match &typed.settings.data {
+        Some(data) => Some(paths::path(&typed, "data", data, node.id, paths::holds_data, warnings)?),
+        None => std::env::var_os("ETCD_DATA_DIR").map(PathBuf::from),
+    };
+    if data.as_ref() != Some(&node.data) {
+        return Ok(None);
+    }
+    let Some(witness) = witness(&typed, warnings)? else { return Ok(None) };
+    Ok(Some((witness, witness_access(&typed, node.id, warnings)?)))
 }
 
 fn merged(file: Option<&Path>, etcd: Option<EtcdArgs>) -> Result<MergedSettings, ConfigError> {

@@ -42,5 +42,5 @@ pub(super) fn replace_state(
     directory.sync()?;
     // Remove the old snapshots last: even after an interruption, the log needs a snapshot at least as new as they are.
     others.iter().try_for_each(|name| directory.remove(name))?;
-    Ok(RestoredNode { source, cluster: source.cluster, origin: Origin::Backup, drops_witness: false })
+    Ok(RestoredNode { source, cluster: source.cluster, origin: Origin::Backup, dropped_witness: None })
 }

@@ -5,7 +5,7 @@ use kv::snapshot::Header;
 use protocol::format::Member;
 use storage::snapshot::{Jump, RestorePoint};
 
-use super::{Origin, RestoreError, RestoredNode, write_meta};
+use super::{Origin, RestoreError, RestoredNode, witness_epoch, write_meta};
 use crate::data_directory::DataDirectory;
 
 /// A node's state, with the header that its snapshot would have.
@@ -31,7 +31,7 @@ impl LoadedState {
         let mut source = beginning.write(directory.disk(), (header, store), taker, boot, directory.path())?;
         directory.sync()?;
         (source.cluster, source.position) = (header.cluster(), header.position);
-        let drops_witness = header.configuration.as_ref().is_some_and(|old| old.pairing.witness.is_some());
-        Ok(RestoredNode { source, cluster: beginning.identity.cluster, origin: Origin::Backup, drops_witness })
+        let dropped_witness = header.configuration.as_deref().and_then(witness_epoch);
+        Ok(RestoredNode { source, cluster: beginning.identity.cluster, origin: Origin::Backup, dropped_witness })
     }
 }

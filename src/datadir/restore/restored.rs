@@ -4,6 +4,8 @@ use std::fmt;
 
 use etcd_format::{EtcdSummary, NodeLimits};
 use protocol::ClusterId;
+use protocol::configuration::Configuration;
+use protocol::pair::Ticket;
 use serde_json::{Value, json};
 use storage::snapshot::{LogTail, Rewound, Summary};
 
@@ -16,8 +18,8 @@ pub struct RestoredNode {
     /// The provisional id of the cluster that the node will form. The id is the same on all initial members.
     pub cluster: ClusterId,
     pub origin: Origin,
-    /// The backup's cluster had a witness, which a new cluster does not inherit.
-    pub drops_witness: bool,
+    /// The id and the epoch of the backup's witness, which a new cluster does not inherit.
+    pub dropped_witness: Option<Ticket>,
 }
 
 /// The kind of file that was restored.
@@ -40,7 +42,21 @@ pub enum Origin {
     },
 }
 
+/// The id and the epoch of this configuration's witness, even if it is not armed.
+pub(crate) fn witness_epoch(configuration: &Configuration) -> Option<Ticket> {
+    let pairing = &configuration.pairing;
+    Some(Ticket { witness: pairing.witness.as_ref()?.id, epoch: pairing.epoch })
+}
+
 impl RestoredNode {
+    /// The cluster that the backup comes from. A state of an earlier revision has an id of its own.
+    pub(crate) fn old_cluster(&self) -> ClusterId {
+        match &self.origin {
+            Origin::Past { file, .. } => file.cluster,
+            _ => self.source.cluster,
+        }
+    }
+
     /// Returns true if the restore repaired a diverged node by replacing its state. Such a node stays in its cluster.
     pub fn is_replaced_state(&self) -> bool {
         self.cluster == self.source.cluster
@@ -67,7 +83,7 @@ impl RestoredNode {
             "ok": true, "cluster": format!("{:016x}", self.cluster.0), "from_cluster": format!("{:016x}", cluster.0),
             "revision": position.id.index.0, "keys": keys, "sessions": sessions,
         });
-        if self.drops_witness {
+        if self.dropped_witness.is_some() {
             object["drops_witness"] = json!(true);
         }
         match &self.origin {
@@ -128,7 +144,7 @@ impl fmt::Display for RestoredNode {
             cluster.0,
             self.cluster.0 >> 48
         )?;
-        if self.drops_witness {
+        if self.dropped_witness.is_some() {
             write!(f, ". It has no witness until the setting `witness` or `raftkv witness set` gives it one")?;
         }
         match self.origin {

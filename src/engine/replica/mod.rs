@@ -85,7 +85,7 @@ pub use interface::{
     ConnectionId, Control, Credential, Effect, Effects, Enrolment, EpochState, FetchSnapshot, Holder, InitialFlags,
     Input, Intent, Mark, MemberChange, NotChanged, NotLed, NotTaken, PairCondition, PeerMessage, ReadOnlyLeader,
     RecentChanges, Recovered, ReplyTo, Request, Seen, Settings, SnapshotFile, SpaceLimits, Stop, TakeSnapshot, Token,
-    WriteResult, awaits_promotion, is_listed_as_learner, peer_addresses,
+    WriteResult, awaits_promotion, is_listed_as_learner, new_witness_id, peer_addresses, witness_names_of,
 };
 pub use membership::changed;
 pub use memory::ProcessMemory;

@@ -14,6 +14,7 @@ use raftkv::runtime::ETCD_VERSION;
 use raftkv::{logging, system};
 use serde_json::json;
 
+use crate::backups::close_old_witness;
 use crate::refuse;
 
 /// raftkv, started as etcdutl. It reads the snapshots of both etcd and raftkv, and restores them for raftkv
@@ -132,7 +133,7 @@ fn restore(flags: &Restore) -> ExitCode {
     };
     let read = ReadArgs { skip_hash_check: flags.skip_hash_check == Some(true) };
     let args = RestoreArgs { bump_revision: flags.bump_revision, read };
-    let config::Identity { id, data, node_dir, members } = founder;
+    let config::Identity { id, data, node_dir, members } = founder.clone();
     match layout::restore(
         &flags.file,
         &data,
@@ -142,7 +143,8 @@ fn restore(flags: &Restore) -> ExitCode {
     ) {
         Ok(restored) => {
             let restored = restored.compared_with(config::node_limits(None).ok());
-            cli::print(&format!("{restored}\n{}", next_step(&data)))
+            let closing = close_old_witness(&restored, &founder, None).unwrap_or_default();
+            cli::print(&format!("{restored}\n{closing}{}", next_step(&data)))
         }
         Err(error) => fail(&error),
     }

@@ -11,7 +11,7 @@ use backup_reader::BackupError;
 use clap::Subcommand;
 use config::IdentityArgs;
 use datadir::restore::past::PastKeys;
-use datadir::restore::{self, NewNode, RestoreError, Source};
+use datadir::restore::{self, NewNode, RestoreError, RestoredNode, Source};
 use datadir::{inspect, recover};
 use etcd_format::{ReadArgs, RestoreArgs};
 use migration_commands::convert::{self, ConvertArgs, Keep};
@@ -201,7 +201,10 @@ Three nodes: use the same file and --peers, but each node's own --id and --data:
   raftkv snapshot restore b.snap --data d0 --id 0 --peers $PEERS
 
 A node that stopped because its state differs from the majority's stays in its
-cluster; only its state is replaced.";
+cluster; only its state is replaced.
+
+If the node's settings name a witness, this also closes it for the backup's
+cluster, so that no old member begins to lead alone. In a drill, name none.";
 
 pub(crate) fn run_snapshot(verb: &SnapshotVerb, globals: &cli::Globals) -> ExitCode {
     let as_json = globals.output == cli::Output::Json;
@@ -332,23 +335,37 @@ fn restore(
         source.and_then(|source| restore::restore(source, &NewNode { id, data, members }, etcd, at, system::random));
     // The node reports an invalid setting when it starts.
     let limits = config::node_limits(node.config.as_deref()).ok();
-    match restored.map(|restored| restored.compared_with(limits)) {
-        Ok(restored) if as_json => {
-            let mut object = restored.json();
-            replayed.inspect(|replayed| object["line"] = replayed.line.as_str().into());
-            cli::print(&object.to_string())
-        }
-        // This command line may lack the node's addresses and certificates, and a start without them would move the
-        // node.
-        Ok(restored) if restored.is_replaced_state() => {
-            cli::print(&format!("{chosen}{restored}\nstart the node with the settings that it had before"))
-        }
-        Ok(restored) => cli::print(&format!("{chosen}{restored}\n{}", identity.next_step(node.config.as_deref()))),
+    let restored = match restored {
+        Ok(restored) => restored.compared_with(limits),
         Err(error) => {
             let (name, exit) = error.code();
-            cli::refuse(name, exit, error.to_string(), error.hint(), globals)
+            return cli::refuse(name, exit, error.to_string(), error.hint(), globals);
         }
+    };
+    let closing = close_old_witness(&restored, &identity, node.config.as_deref());
+    if as_json {
+        let mut object = restored.json();
+        replayed.inspect(|replayed| object["line"] = replayed.line.as_str().into());
+        closing.inspect(|closing| object["witness"] = closing.json());
+        return cli::print(&object.to_string());
     }
+    // This command line may lack the node's addresses and certificates, and a start without them would move the node.
+    if restored.is_replaced_state() {
+        return cli::print(&format!("{chosen}{restored}\nstart the node with the settings that it had before"));
+    }
+    let closing = closing.unwrap_or_default();
+    cli::print(&format!("{chosen}{restored}\n{closing}{}", identity.next_step(node.config.as_deref())))
+}
+
+/// Closes the epochs that the backup's cluster has in the witness of the restored node's settings (C-393).
+pub(crate) fn close_old_witness(
+    restored: &RestoredNode,
+    node: &config::Identity,
+    settings: Option<&Path>,
+) -> Option<recover::Closing> {
+    // The node reports an invalid setting when it starts.
+    let (place, access) = config::node_witness(settings, node).ok()??;
+    Some(close_epochs(&recover::Epochs::of_backup(restored, place)?, &access))
 }
 
 pub(crate) fn recover(verb: &RecoverVerb, globals: &cli::Globals) -> ExitCode {

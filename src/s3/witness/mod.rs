@@ -33,7 +33,7 @@ use crate::host::{context, context_without_files};
 use crate::http::Http;
 use crate::place::{BucketAddress, CHECKSUM_HEADER, Call, checksum};
 use crate::profile::Profile;
-use crate::replies::Refusal;
+use crate::replies::{Refusal, Reply};
 use crate::{Error, InstanceRole};
 pub use location::locate;
 
@@ -43,6 +43,8 @@ pub const ATTEMPT_TIME: Duration = Duration::from_secs(2);
 const BUSY_PAUSE: Duration = Duration::from_secs(1);
 /// The witness's objects have one line.
 const OBJECT_BYTES_MAX: u64 = 4 << 10;
+/// A page of a listing has up to 1,000 names.
+const PAGE_BYTES_MAX: u64 = 4 << 20;
 const REFUSAL_BYTES_MAX: u64 = 64 << 10;
 /// Each of the two threads that share a store may have left a connection that the store is closing.
 const STALE_CONNECTIONS_MAX: u32 = 2;
@@ -78,6 +80,15 @@ pub struct Store {
     raced: Mutex<Vec<String>>,
 }
 
+/// A part of a listing.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Page {
+    /// The names, without the witness's prefix.
+    pub names: Vec<String>,
+    /// The token of the next page, unless this one is the last.
+    pub next: Option<String>,
+}
+
 /// A successful reply, or the reason for another one.
 type Answer = Result<Response<Vec<u8>>, Refusal>;
 
@@ -111,6 +122,24 @@ impl Store {
     /// Reads an object. Returns `None` only if the store says that the bucket lacks it.
     pub fn read(&self, name: &str) -> Result<Option<Vec<u8>>, Error> {
         self.read_over(&self.http, name).inspect_err(pause_if_busy)
+    }
+
+    /// Lists the names that begin with `beginning`. `token` is the [`Page::next`] of the previous page, if any.
+    pub fn list(&self, beginning: &str, token: Option<&str>) -> Result<Page, Error> {
+        let prefix = format!("{}{beginning}", self.place.prefix);
+        let mut query = Vec::from_iter(token.map(|token| ("continuation-token", token)));
+        query.extend([("list-type", "2"), ("prefix", prefix.as_str())]);
+        let call = Call { method: "GET", query: &query, ..Call::default() };
+        let answer = self.attempt(&self.http, call)?;
+        let reply = answer.map_err(|refusal| self.refused(call, &refusal)).inspect_err(pause_if_busy)?;
+        let invalid = || self.failed(call, Kind::Other, "invalid listing", "the reply is no complete listing");
+        let document = Reply::parse(&String::from_utf8_lossy(reply.body()));
+        let Some(Reply::ListBucketResult { contents, is_truncated, next_continuation_token }) = document else {
+            return Err(invalid());
+        };
+        let next = if is_truncated { Some(next_continuation_token.ok_or_else(invalid)?) } else { None };
+        let names = contents.iter().filter_map(|item| item.key.strip_prefix(&self.place.prefix));
+        Ok(Page { names: names.map(str::to_owned).collect(), next })
     }
 
     fn create_over(&self, http: &Http, name: &str, contents: &[u8]) -> Result<bool, Error> {
@@ -171,7 +200,8 @@ impl Store {
         let response = http.send_by(request, deadline).map_err(|error| self.unanswered(call, &error))?;
         let (head, body) = response.into_parts();
         // A connection is used again only after its reply was read to the end.
-        let bytes_max = if head.status.is_success() { OBJECT_BYTES_MAX } else { REFUSAL_BYTES_MAX };
+        let success_bytes_max = if call.name.is_some() { OBJECT_BYTES_MAX } else { PAGE_BYTES_MAX };
+        let bytes_max = if head.status.is_success() { success_bytes_max } else { REFUSAL_BYTES_MAX };
         let body = body.into_with_config().limit(bytes_max).read_to_vec();
         if head.status.is_success() {
             let body = body.map_err(|error| self.unanswered(call, &error))?;

@@ -53,6 +53,21 @@ fn an_object_is_created_once_over_one_connection_c380() {
 }
 
 #[test]
+fn a_listing_has_pages_and_only_the_names_with_its_beginning() {
+    let rig = Rig::new();
+    for name in ["aa/0", "ab/0", "ab/1", "abc/0", "ac/0"] {
+        assert_eq!(rig.store.create(name, b""), Ok(true));
+    }
+    let first = rig.store.list("ab", None).expect("a page");
+    assert_eq!(first.names, ["ab/0", "ab/1"]);
+    assert_eq!(rig.store.list("ab", first.next.as_deref()), Ok(Page { names: vec!["abc/0".to_owned()], next: None }));
+    rig.fake.set_mode(Mode::LacksList);
+    assert_fails(rig.store.list("ab", None), "403 AccessDenied", "s3:ListBucket");
+    rig.fake.set_mode(Mode::Answers(200, ""));
+    assert_fails(rig.store.list("ab", None), "invalid listing", "no complete listing");
+}
+
+#[test]
 fn a_write_whose_reply_is_lost_on_a_used_connection_is_not_repeated_c380() {
     let rig = Rig::new();
     assert_eq!(rig.store.read("ticket"), Ok(None));

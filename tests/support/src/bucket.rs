@@ -12,6 +12,8 @@ use std::time::{Duration, Instant};
 
 /// How long a write in [`Mode::Careless`] waits for a second one, between its check and its effect.
 const CARELESS_GAP: Duration = Duration::from_millis(100);
+/// A page of a listing is short, so that each test needs several.
+const PAGE_NAMES: usize = 2;
 
 /// The store stops when this is dropped.
 pub struct FakeStore {
@@ -39,7 +41,7 @@ pub enum Mode {
     IgnoresCondition,
     /// Checks the condition and stores the object in two steps, so that two simultaneous writers both win.
     Careless,
-    /// Answers 403 for a missing object, as S3 does if the key may not list the bucket.
+    /// Answers 403 for a listing and for a missing object, as S3 does if the key may not list the bucket.
     LacksList,
     /// Carries out each request, and then closes its connection.
     LosesReplies,
@@ -229,7 +231,8 @@ impl Shared {
     }
 
     fn answer(&self, request: &Request, mode: Mode) -> Reply {
-        let path = decoded(&request.path);
+        let (path, query) = request.path.split_once('?').unwrap_or((&request.path, ""));
+        let path = decoded(path);
         let (bucket, name) = path.trim_start_matches('/').split_once('/').unwrap_or_default();
         if let (Mode::LimitsWrites(status), "PUT" | "DELETE") = (mode, request.method.as_str()) {
             let mut state = self.state();
@@ -246,6 +249,8 @@ impl Shared {
             (Mode::Denies, _) => error(403, "AccessDenied", "Access Denied"),
             (Mode::DeniesWritesOf(part), "PUT") if name.contains(part) => error(403, "AccessDenied", "Access Denied"),
             (_, "PUT") => self.put(name, request, mode),
+            (Mode::LacksList, "GET") if name.is_empty() => error(403, "AccessDenied", "Access Denied"),
+            (_, "GET") if name.is_empty() => self.list(query),
             (_, "GET") => match self.state().objects.get(name) {
                 Some(contents) => (200, contents.clone()),
                 None if mode == Mode::LacksList => error(403, "AccessDenied", "Access Denied"),
@@ -257,6 +262,26 @@ impl Shared {
             }
             _ => error(405, "MethodNotAllowed", "The fake store lacks this method."),
         }
+    }
+
+    /// The token of a page is its first name.
+    fn list(&self, query: &str) -> Reply {
+        let parameter = |key| query.split('&').find_map(|pair| pair.strip_prefix(key)).map(decoded).unwrap_or_default();
+        let prefix = parameter("prefix=");
+        let state = self.state();
+        let from_token = state.objects.range(parameter("continuation-token=")..);
+        let mut selected = from_token.filter(|(name, _)| name.starts_with(&prefix));
+        let mut page = String::new();
+        for (name, contents) in selected.by_ref().take(PAGE_NAMES) {
+            page += &format!("<Contents><Key>{name}</Key><Size>{}</Size></Contents>", contents.len());
+        }
+        page += &match selected.next() {
+            Some((name, _)) => {
+                format!("<IsTruncated>true</IsTruncated><NextContinuationToken>{name}</NextContinuationToken>")
+            }
+            None => "<IsTruncated>false</IsTruncated>".to_owned(),
+        };
+        (200, format!("<ListBucketResult>{page}</ListBucketResult>").into_bytes())
     }
 
     fn put(&self, name: &str, request: &Request, mode: Mode) -> Reply {

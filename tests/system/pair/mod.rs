@@ -1,6 +1,7 @@
 //! Two voters and a witness, whose bucket is in this process.
 
 mod checks;
+mod closing;
 mod commands;
 mod copies;
 mod failover;

@@ -258,7 +258,7 @@ fn a_sole_voter_whose_witness_a_recovery_has_closed_is_not_called_a_copy_c388() 
     let [dir, file, key] = [&dir, &file, &key].map(|path| path.display());
     pair.succeed(&format!("recover save {dir} {file} --witness-credentials {key}"));
     pair.restart(1);
-    let said = wait_for_problem(&pair, "a recovery has closed the witness");
+    let said = wait_for_problem(&pair, "a recovery or a restore has closed the witness");
     assert!(said.contains("witness claim") && !said.contains("outdated"), "{said}");
     succeeded(&pair.claim(1));
     assert_eq!(pair.succeed("get alone").trim(), "1");

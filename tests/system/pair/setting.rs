@@ -11,7 +11,7 @@ use crate::harness::{LONG, assert_refused, succeeded, wait_until};
 const OTHER: &str = "s3://example/other";
 
 /// The lines of a settings file that name this location in the pair's store.
-fn naming(pair: &Pair, location: &str) -> String {
+pub(super) fn naming(pair: &Pair, location: &str) -> String {
     let endpoint = pair.store.endpoint();
     format!("witness = \"{location}\"\nwitness-endpoint = \"{endpoint}\"\nwitness-region = \"us-east-1\"\n")
 }

@@ -4,7 +4,7 @@ use std::fmt;
 
 use base::time::Time;
 use protocol::pair::Witness;
-use protocol::{EntryId, Incarnation, Index, Term};
+use protocol::{ClusterId, EntryId, Incarnation, Index, Term};
 
 /// One request. The driver makes a single attempt, because the replica must know of each write that may land.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -136,11 +136,48 @@ impl BucketObject {
             BucketObject::Alone(epoch) => format!("{witness:016x}/alone-{epoch}"),
         }
     }
+
+    /// The reverse of [`BucketObject::name`]. Returns `None` for any other name, such as that of a probe.
+    pub fn named(name: &str) -> Option<(u64, BucketObject)> {
+        let (witness, rest) = name.split_once('/')?;
+        let object = match rest.split_once('-') {
+            None if rest == "0" => BucketObject::Marker,
+            Some(("epoch", epoch)) => BucketObject::Notice(epoch.parse().ok()?),
+            Some(("ticket", epoch)) => BucketObject::Ticket(epoch.parse().ok()?),
+            Some(("alone", epoch)) => BucketObject::Alone(epoch.parse().ok()?),
+            _ => return None,
+        };
+        Some((u64::from_str_radix(witness, 16).ok()?, object))
+    }
+}
+
+/// A new id for a cluster's witness. Its first half is the second half of the cluster's id, so that a recovery finds
+/// the ids that its data directory does not know (C-393).
+pub fn new_witness_id(cluster: ClusterId, random: u64) -> u64 {
+    cluster.0 << 32 | random >> 32
+}
+
+/// The beginning of the objects' names under every [`new_witness_id`] of this cluster.
+pub fn witness_names_of(cluster: ClusterId) -> String {
+    format!("{:08x}", new_witness_id(cluster, 0) >> 32)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_listed_name_shows_its_cluster_its_id_and_its_object_c393() {
+        let cluster = ClusterId(0x1111_2222_0333_4444);
+        let id = new_witness_id(cluster, 0x5555_6666_7777_8888);
+        assert_eq!((id, witness_names_of(cluster).as_str()), (0x0333_4444_5555_6666, "03334444"));
+        for object in [BucketObject::Marker, BucketObject::Notice(4), BucketObject::Ticket(4), BucketObject::Alone(4)] {
+            assert_eq!(BucketObject::named(&object.name(id)), Some((id, object)));
+        }
+        for foreign in ["", "ab", "ab/probe", "ab/probe-node-1", "ab/epoch-", "ab/epoch--1", "x/0", "ab/ab/0"] {
+            assert_eq!(BucketObject::named(foreign), None, "{foreign}");
+        }
+    }
 
     #[test]
     fn objects_keep_their_names_and_contents() {

@@ -11,7 +11,10 @@ mod recent_changes;
 mod requester;
 mod settings;
 
-pub use bucket::{BucketAction, BucketAnswer, BucketObject, BucketRequest, EpochState, Holder, PairCondition};
+pub use bucket::{
+    BucketAction, BucketAnswer, BucketObject, BucketRequest, EpochState, Holder, PairCondition, new_witness_id,
+    witness_names_of,
+};
 pub use credential::{Credential, may_change_password};
 pub use enrolment::{Enrolment, InitialFlags, Intent, Token};
 pub use inputs::{Change, Input, MemberChange, NotTaken, Request, SpaceLimits};

@@ -221,7 +221,7 @@ impl WitnessClient {
         }
         let on_trust = self.trust.ticket(now, appender.raft);
         let to_claim = if now >= claims_at { self.tasks.claimable_ticket(on_trust, appender.raft) } else { None };
-        self.tasks.advance(now, to_claim, &mut self.arming, appender.raft, effects);
+        self.tasks.advance(now, appender.formation.cluster(), to_claim, &mut self.arming, appender.raft, effects);
 
         self.next_deadline = Time::NEVER;
         if appender.raft.configuration().pairing.witness.is_some() || self.is_setting_witness() {

@@ -5,6 +5,7 @@
 
 use base::random::SplitMix64;
 use base::time::{Span, Time};
+use protocol::ClusterId;
 use protocol::pair::Ticket;
 use raft::safety::pair;
 use raft::{AppendSequence, Raft};
@@ -13,7 +14,9 @@ use super::arming::Arming;
 use super::claim::Claim;
 use super::inspection::{Inspection, Inspections, ticket_of_interest};
 use crate::limits;
-use crate::replica::{BucketAction, BucketAnswer, BucketObject, BucketRequest, Effects, EpochState, Holder, Settings};
+use crate::replica::{
+    BucketAction, BucketAnswer, BucketObject, BucketRequest, Effects, EpochState, Holder, Settings, new_witness_id,
+};
 
 #[derive(Debug)]
 pub struct BucketTasks {
@@ -94,6 +97,7 @@ impl BucketTasks {
     pub fn advance(
         &mut self,
         now: Time,
+        cluster: ClusterId,
         to_claim: Option<Ticket>,
         arming: &mut Arming,
         raft: &mut Raft,
@@ -106,7 +110,7 @@ impl BucketTasks {
                 self.begin(now, task, raft, effects);
             }
         }
-        self.send_if_due(now, arming, raft, effects);
+        self.send_if_due(now, cluster, arming, raft, effects);
     }
 
     /// The first of these that applies: a claim, the marker of a new witness, an announcement, an inspection.
@@ -161,7 +165,7 @@ impl BucketTasks {
     }
 
     /// Sends the task's next request, or repeats one that has timed out.
-    fn send_if_due(&mut self, now: Time, arming: &mut Arming, raft: &Raft, effects: &mut Effects) {
+    fn send_if_due(&mut self, now: Time, cluster: ClusterId, arming: &mut Arming, raft: &Raft, effects: &mut Effects) {
         let Some(work) = &mut self.work else { return };
         // A claim's first request only reads, so it need not wait for the probe.
         let awaits_probe = work.probe.is_some() && work.answered_at.is_some();
@@ -182,7 +186,7 @@ impl BucketTasks {
         };
         let witness = if work.task == Task::Mark {
             // Each attempt has its own id. A late one could otherwise restore the marker in an emptied bucket.
-            arming.give_new_id(self.random.draw())
+            arming.give_new_id(new_witness_id(cluster, self.random.draw()))
         } else {
             raft.configuration().pairing.witness.clone().expect("a ticket has a witness")
         };

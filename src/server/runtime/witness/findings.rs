@@ -15,6 +15,7 @@ use crate::runtime::shared::time_alone::is_alone;
 /// The way out if both members run, and the latest directory of one cannot be put back (C-389).
 const RECOVER_BOTH: &str = "If that is lost, or if a clone of the pair has used the witness instead, stop both nodes, \
                             and give their directories to `raftkv recover plan`";
+const CLOSED: &str = "a recovery or a restore has closed the witness";
 
 /// The facts about a node that knows a witness.
 pub(in crate::runtime) struct PairFacts {
@@ -39,8 +40,8 @@ enum Obstacle {
     /// The witness shows a time alone, which this node's log lacks.
     TimeAlone,
     OtherHasTicket,
-    /// Not even an operator's claim can win the ticket.
-    UsedTicket,
+    /// The ticket names neither member, so not even an operator's claim can win it (C-393).
+    Closed,
     NoMarker,
     Frozen,
     Unreachable,
@@ -82,7 +83,7 @@ impl PairFacts {
     }
 
     /// Whether the witness shows that this node lacks its own time alone, or as a sole voter a later epoch. A ticket
-    /// for nobody shows only a recovery.
+    /// for nobody shows only a closing.
     pub(in crate::runtime) fn is_outdated_copy(&self) -> bool {
         let has_moved_on = match self.condition.epoch {
             Some(EpochState::Alone(holder)) => return self.configuration.names(self.own, holder.disk),
@@ -143,7 +144,7 @@ impl PairFacts {
         match epoch {
             Some(EpochState::Alone(_)) => return Some(Obstacle::TimeAlone),
             Some(EpochState::Decided(disk)) if self.is_disk_of(partner, disk) => return Some(Obstacle::OtherHasTicket),
-            Some(EpochState::Decided(disk)) if !self.is_disk_of(self.own, disk) => return Some(Obstacle::UsedTicket),
+            Some(EpochState::Decided(disk)) if !self.is_disk_of(self.own, disk) => return Some(Obstacle::Closed),
             Some(EpochState::NoMarker) => return Some(Obstacle::NoMarker),
             _ => {}
         }
@@ -254,6 +255,10 @@ impl PairFacts {
                     "the witness has let node {partner} take over, so node {own} may lack writes. {start}. {recover}"
                 )
             }
+            Some(Obstacle::Closed) => format!(
+                "{CLOSED}, so another cluster may have taken the place of node {own}. If that cluster runs, stop node \
+                 {own}. Otherwise it needs node {partner}. {start}. {recover}"
+            ),
             Some(obstacle) => {
                 format!("node {own} cannot go on alone, because {}. {start}. {recover}", obstacle.cause())
             }
@@ -284,9 +289,9 @@ impl PairFacts {
                  a recovery. If a clone of the pair has used the witness instead, let node {own} run, and start {learners}"
             ),
             (Some(EpochState::Decided(_)), _) => format!(
-                "a recovery has closed the witness, so another cluster may have taken the place of node {own}. That \
-                 cluster lacks the writes that node {own} has acknowledged alone. If that cluster runs, stop node \
-                 {own}. If no such cluster runs, start {learners}. {claim}"
+                "{CLOSED}, so another cluster may have taken the place of node {own}. That cluster lacks the writes \
+                 that node {own} has acknowledged alone. If that cluster runs, stop node {own}. If no such cluster \
+                 runs, start {learners}. {claim}"
             ),
             (Some(EpochState::NoMarker), _) => without_proof(Obstacle::NoMarker.cause()),
             (_, CheckResult::Fails { .. }) => without_proof(Obstacle::Unreachable.cause()),
@@ -299,9 +304,8 @@ impl Obstacle {
     fn cause(self) -> &'static str {
         match self {
             Obstacle::Disarmed => "the two were in the middle of a change or a stop, which needs both",
-            Obstacle::OtherHasTicket | Obstacle::UsedTicket | Obstacle::EarlierTicket => {
-                "the witness has already allowed a takeover"
-            }
+            Obstacle::OtherHasTicket | Obstacle::EarlierTicket => "the witness has already allowed a takeover",
+            Obstacle::Closed => CLOSED,
             Obstacle::TimeAlone => "the witness shows that a node has gone on alone, and it lacks those writes",
             Obstacle::NoMarker => "the witness's objects were deleted",
             Obstacle::LostClaim => "a takeover was already allowed, or the witness's objects were deleted",

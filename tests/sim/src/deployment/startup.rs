@@ -28,7 +28,7 @@ impl Node {
     /// Decides who the starting node is, if it has flags.
     pub fn enrol(&mut self) -> Result<Option<ClusterPlace>, StartError> {
         let Some(flags) = &self.flags else { return Ok(None) };
-        let close = |epochs: &Epochs| epochs.close(&mut |_| Err("the deployment has no bucket".to_owned()));
+        let close = |_: &Epochs| unreachable!("a deployment has no witness");
         enrol::prepare(&self.files(), dir(), flags, &mut || Ok(self.random.next()), &close).map(Some)
     }
 
