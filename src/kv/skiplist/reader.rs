@@ -3,6 +3,7 @@
 use protocol::Index;
 use protocol::request::ViewId;
 use protocol::transaction::Expiry;
+use protocol::watch::Happened;
 
 use super::change_log::{LogCache, SharedLog};
 use super::history::{History, LoggedChanges};
@@ -362,7 +363,8 @@ impl<'a> Range<'a> {
     }
 
     /// Like [`Range::next_with_expiry`], but takes back some changes of the range's revision. `is_undone` is asked about
-    /// each key that this revision has changed. The history must have the revision before it.
+    /// each key that this revision has changed. An expiry is never taken back, because it precedes the steps of its
+    /// entry (C-50). The history must have the revision before it.
     #[inline]
     pub fn next_undoing(&mut self, mut is_undone: impl FnMut(&[u8]) -> bool) -> Option<(Item<'a>, Expiry)> {
         loop {
@@ -371,7 +373,8 @@ impl<'a> Range<'a> {
             let mut version = node.newest().and_then(|newest| unsafe { newest.at(self.revision, self.intact) });
             if let Some(changed) = version.filter(|version| version.revision() == self.revision && is_undone(key)) {
                 // SAFETY: see `intact`.
-                version = unsafe { changed.at(self.revision - 1, self.intact) };
+                let first = unsafe { changed.oldest_after(self.revision - 1, self.intact) };
+                version = first.older().filter(|_| !matches!(first.happened(), Happened::Expired(_)));
             }
             if let Some(version) = version.filter(|version| !version.is_tombstone()) {
                 return Some((Item { key, versioned: version.versioned() }, version.ends()));

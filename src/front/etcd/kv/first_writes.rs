@@ -19,16 +19,25 @@ pub struct FirstWrites {
 }
 
 /// The first key of a stretch, and the position of the first write that covers it. A later write of the same keys can
-/// only be a removal that finds nothing. A stretch reaches up to the next one, because for keys that no write covers,
-/// the position decides only whether a key that this entry expires is still listed (C-50).
+/// only be a removal that finds nothing. A stretch reaches up to the next one, because a key that no write covers has
+/// no change to take back.
 type Stretch = (Box<[u8]>, usize);
 
 /// The state at a revision, or at a point inside of the transaction that made it.
 #[derive(Clone)]
 pub struct Moment {
     revision: Index,
+    undone: Undone,
+}
+
+/// The writes of the moment's revision that have not happened yet.
+#[derive(Clone)]
+enum Undone {
+    None,
+    /// The moment still differs from the previous revision, by the keys that the entry has expired first (C-50).
+    All,
     /// The transaction's writes, and the number of those that have happened.
-    inside: Option<(Arc<FirstWrites>, usize)>,
+    After(Arc<FirstWrites>, usize),
 }
 
 /// A walk over the keys of a range at a [`Moment`].
@@ -39,7 +48,7 @@ pub struct MomentKeys<'a> {
 
 /// Tells for ascending keys whether their writes are still to come.
 struct LaterWrites<'a> {
-    /// The first is the stretch of the last key.
+    /// The first is the stretch of the last key. Without any, all writes are to come.
     stretches: &'a [Stretch],
     earlier: usize,
 }
@@ -82,20 +91,25 @@ impl FirstWrites {
         match stretches {
             [] => Moment::at(revision),
             [(_, position)] if *position < earlier => Moment::at(revision),
-            _ if earlier == 0 || stretches.len() == 1 => Moment::at(revision.previous()),
-            _ => Moment { revision, inside: Some((Arc::clone(self), earlier)) },
+            _ if earlier == 0 || stretches.len() == 1 => Moment { revision, undone: Undone::All },
+            _ => Moment { revision, undone: Undone::After(Arc::clone(self), earlier) },
         }
     }
 }
 
 impl Moment {
     pub fn at(revision: Index) -> Moment {
-        Moment { revision, inside: None }
+        Moment { revision, undone: Undone::None }
     }
 
     /// The revision, unless the moment is inside of one.
     pub fn whole_revision(&self) -> Option<Index> {
-        self.inside.is_none().then_some(self.revision)
+        matches!(self.undone, Undone::None).then_some(self.revision)
+    }
+
+    /// Whether the moment holds on to the transaction's writes.
+    pub fn keeps_writes(&self) -> bool {
+        matches!(self.undone, Undone::After(..))
     }
 
     pub fn oldest_revision(&self) -> Index {
@@ -104,12 +118,15 @@ impl Moment {
 
     /// This moment's part of the memory of the writes, which all moments of a transaction share.
     pub fn held(&self) -> usize {
-        self.inside.as_ref().map_or(0, |(writes, _)| writes.held().div_ceil(Arc::strong_count(writes)))
+        let Undone::After(writes, _) = &self.undone else { return 0 };
+        writes.held().div_ceil(Arc::strong_count(writes))
     }
 
     pub fn found<'a>(&self, history: History<'a>, key: &[u8]) -> Result<Option<Found<'a>>, Status> {
-        let is_later = self.later_writes().is_some_and(|mut later| later.has(key));
-        Ok(history.at(if is_later { self.revision.previous() } else { self.revision })?.found(key))
+        let Some(mut later) = self.later_writes() else { return Ok(history.at(self.revision)?.found(key)) };
+        history.at(self.oldest_revision())?;
+        let first = history.at(self.revision)?.range(key, None).at_most(1).next_undoing(|key| later.has(key));
+        Ok(first.filter(|(item, _)| item.key == key).map(|(item, ends)| Found { versioned: item.versioned, ends }))
     }
 
     /// Begins a walk that visits at most `visits_max` keys.
@@ -128,7 +145,11 @@ impl Moment {
     }
 
     fn later_writes(&self) -> Option<LaterWrites<'_>> {
-        self.inside.as_ref().map(|(writes, earlier)| LaterWrites { stretches: &writes.stretches, earlier: *earlier })
+        match &self.undone {
+            Undone::None => None,
+            Undone::All => Some(LaterWrites { stretches: &[], earlier: 0 }),
+            Undone::After(writes, earlier) => Some(LaterWrites { stretches: &writes.stretches, earlier: *earlier }),
+        }
     }
 }
 
@@ -154,7 +175,7 @@ impl LaterWrites<'_> {
             Some(Ordering::Equal) => self.stretches = &self.stretches[1..],
             Some(Ordering::Less) => self.stretches = from_key(self.stretches, key),
         }
-        self.stretches[0].1 >= self.earlier
+        self.stretches.first().is_none_or(|(_, position)| *position >= self.earlier)
     }
 }
 
@@ -191,7 +212,7 @@ mod tests {
                 let mut later = moment.later_writes();
                 for key in KEYS.into_iter().filter(|key| range.contains(key)) {
                     let Some(first) = writes.iter().position(|write| write.contains(key)) else { continue };
-                    let is_undone = later.as_mut().map_or(moment.revision == Index(8), |later| later.has(key));
+                    let is_undone = later.as_mut().is_some_and(|later| later.has(key));
                     assert_eq!(is_undone, first >= earlier, "{writes:?} {range:?}");
                 }
             }

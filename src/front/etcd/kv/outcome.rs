@@ -1,7 +1,7 @@
 //! The reply to an executed Put, DeleteRange or Txn (C-91).
 //!
 //! No key is written twice. An operation therefore sees each key either as the transaction has left it, if an earlier operation wrote it, or else
-//! as it was one revision before. Both states are in the history, so replies of any size bypass the Raft thread.
+//! as it was one revision before, unless the entry has expired it. Both states are in the history, so replies of any size bypass the Raft thread.
 
 use std::sync::Arc;
 
@@ -287,7 +287,7 @@ impl<'a> Builder<'a, '_, '_> {
         let span = range.span();
         let moment = past.map_or_else(|| writes.moment(&span, self.position, revision), Moment::at);
         self.bytes += Listing::bare_bytes(&span);
-        if moment.whole_revision().is_none() && !self.are_writes_kept {
+        if moment.keeps_writes() && !self.are_writes_kept {
             self.are_writes_kept = true;
             self.bytes += writes.held();
         }

@@ -60,7 +60,7 @@ fn measure(transaction: Transaction<'_>, is_success: bool) -> usize {
     for (written, listed) in requests.iter().map(ranges) {
         if let Some(span) = listed.map(KeyRange::span) {
             bytes += Listing::bare_bytes(&span);
-            are_writes_kept |= writes.moment(&span, position, Index(1)).whole_revision().is_none();
+            are_writes_kept |= writes.moment(&span, position, Index(1)).keeps_writes();
         }
         position += usize::from(written.is_some());
     }

@@ -36,6 +36,7 @@ mod logins;
 mod long_calls;
 mod members;
 mod observers;
+mod overdue;
 mod probes;
 mod proxies;
 mod script;
