@@ -92,6 +92,14 @@ fn a_renewed_certificate_keeps_its_names_or_says_which_it_drops() {
 }
 
 #[test]
+fn a_new_node_certificate_names_the_settings_that_it_needs() {
+    let dir = tempfile::tempdir().expect("a directory");
+    expect(dir.path(), "$0 certificate new-authority", 0, "");
+    expect(dir.path(), "$0 certificate new db0 --node", 0, "in its settings tls-cert, tls-key and tls-ca\n");
+    expect(dir.path(), "$0 certificate new db1 --node --cluster-name kv", 0, "set tls-cluster-name to kv");
+}
+
+#[test]
 fn a_ca_key_of_another_type_is_refused_with_the_types_that_work() {
     let dir = tempfile::tempdir().expect("a directory");
     let ca =

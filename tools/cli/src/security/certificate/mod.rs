@@ -116,12 +116,18 @@ fn issue_one(new: &NewArgs, dir: &Path, globals: &Globals) -> Result<ExitCode, R
     if !dropped.is_empty() {
         eprintln!("note: unlike the previous certificate, this one is not valid for {}", dropped.join(", "));
     }
-    let flags = format!("--tls-ca {} --tls-cert {}", ca.certificate.display(), pair.certificate.display());
     let (holder, next) = if new.node {
-        let key = pair.key.display();
-        let next = format!("Next: raftkv serve {flags} \\\n        --tls-key {key} --tls-cluster-name {cluster_name}");
+        let mut next = format!(
+            "Next: copy both files and {} to the node, and name them\n      \
+             in its settings tls-cert, tls-key and tls-ca",
+            ca.certificate.display()
+        );
+        if cluster_name != CLUSTER_NAME {
+            next += &format!("; set tls-cluster-name to {cluster_name}");
+        }
         (format!("a node at {}", names.join(", ")), next)
     } else {
+        let flags = format!("--tls-ca {} --tls-cert {}", ca.certificate.display(), pair.certificate.display());
         let next = format!("Next: raftkv user add {name} --no-password\n      raftkv {flags} user whoami");
         (format!("the user {name}"), next)
     };
