@@ -116,7 +116,7 @@ impl DataDirectory {
             }
             State::Removed => format!(
                 "this node was removed from the cluster (see {}). To add it again, start it with an empty data directory \
-                 and with the members in `peers` or `join`, and run `raftkv member add ID` on the leader's machine",
+                 and with the members in `peers` or `join`, and run `raftkv member add ID`",
                 marker()
             ),
             State::Diverged => format!(
@@ -126,8 +126,8 @@ impl DataDirectory {
             State::Stale => format!(
                 "this data directory is a copy, or was rolled back, and must not vote (see {} for details). Start the \
                  node with the original. If that is lost, move this directory away, start the node, and run \
-                 `raftkv member replace ID` on the leader's machine. If there is no leader, stop all nodes, and run \
-                 `raftkv recover plan` on their directories instead",
+                 `raftkv member replace ID`. If there is no leader, stop all nodes, and run `raftkv recover plan` on \
+                 their directories instead",
                 marker()
             ),
             State::Damaged | State::Rejoins | State::Unmarked => return Ok(()),

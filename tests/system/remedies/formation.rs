@@ -22,7 +22,7 @@ fn founders_get_the_same_peers_and_a_joiner_an_address_and_an_id() {
     db2.set_to_join(0).restart();
     db2.finding("each machine needs its own `id`");
     db2.set("id = 2").restart();
-    db0.follow(&db2.finding("on the leader's machine, `raftkv member add"), "raftkv member add");
+    db0.follow(&db2.finding("`raftkv member add 2` admits it"), "raftkv member add");
     db2.wait_until_well();
 }
 

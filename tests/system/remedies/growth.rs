@@ -141,7 +141,7 @@ fn a_waiting_node_says_where_to_admit_it_and_the_first_node_gets_safe_settings()
     let Some([mut db0, mut db1, mut db2]) = machines() else { return };
     found(&mut [&mut db0]);
     db1.set_to_join(0).start();
-    let finding = db1.finding("on the leader's machine");
+    let finding = db1.finding("`raftkv member add 1` admits it");
     for command in ["add 1", "replace 1", "remove 1", "promote 1"] {
         db1.expect(
             &format!("raftkv member {command}"),
@@ -162,7 +162,7 @@ fn a_waiting_node_says_where_to_admit_it_and_the_first_node_gets_safe_settings()
     db0.wait_until_well();
 
     db2.stop().move_data_away().start();
-    db2.finding("on the leader's machine");
+    db2.finding("`raftkv member replace 2` admits the new one");
     let finding = db0.finding("is not the one that joined the cluster");
     let all = db0.findings().expect("a status").join("\n");
     assert!(!all.contains("network") && !all.contains("none answers"), "{all}");

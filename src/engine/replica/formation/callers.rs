@@ -112,8 +112,7 @@ impl Formation {
                 let mut finding = Finding::new(Kind::Refused, text);
                 if why == Why::OlderCluster {
                     let clause = format!(
-                        ". If it has a leader, and only this node's data is lost, run `raftkv member replace {}` on the \
-                         leader's machine",
+                        ". If it has a leader, and only this node's data is lost, run `raftkv member replace {}`",
                         self.id
                     );
                     finding = finding.advising(Advice::ReplaceMember, &clause);

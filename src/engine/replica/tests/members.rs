@@ -170,7 +170,7 @@ fn a_node_waits_is_admitted_catches_up_and_votes_c32() {
     rig.waiting(3, 103);
     assert_eq!(
         rig.connect(0, 3).expect_err("not yet"),
-        "refused node 3: it is not a member of this cluster yet; on the leader's machine, `raftkv member add 3` admits it"
+        "refused node 3: it is not a member of this cluster yet; `raftkv member add 3` admits it"
     );
     rig.take_done();
     let waiting = rig.replicas[0].published().membership(rig.now).waiting;

@@ -229,9 +229,7 @@ impl NotAdmitted {
     /// The advice to admit the refused node, and its clause.
     fn admission(&self, peer: ConfiguredBy) -> Option<(Advice, String)> {
         Some(match self {
-            NotAdmitted::Waits(node) => {
-                (Advice::AddMember, format!("; on the leader's machine, `raftkv member add {node}` admits it"))
-            }
+            NotAdmitted::Waits(node) => (Advice::AddMember, format!("; `raftkv member add {node}` admits it")),
             NotAdmitted::NoPlace { is_listed: false, .. } => (Advice::AddMemberWithEtcdctl, format!("; {NOT_ADDED}")),
             NotAdmitted::Removed(_) if peer == ConfiguredBy::EtcdFlags => (
                 Advice::AddMemberWithEtcdctl,
@@ -241,7 +239,7 @@ impl NotAdmitted {
                 Advice::AddMember,
                 format!(
                     "; to add it again, start it with an empty data directory and with the members in `peers` or \
-                     `join`, and run `raftkv member add {node}` on the leader's machine"
+                     `join`, and run `raftkv member add {node}`"
                 ),
             ),
             NotAdmitted::Outrun(node) => (
@@ -261,8 +259,8 @@ impl NotAdmitted {
             NotAdmitted::OtherIncarnation { node, .. } => (
                 Advice::ReplaceMember,
                 format!(
-                    ". If that is lost, `raftkv member replace {node}` on the leader's machine admits the new one; \
-                     without a majority, see `raftkv recover`"
+                    ". If that is lost, `raftkv member replace {node}` admits the new one; without a majority, see \
+                     `raftkv recover`"
                 ),
             ),
             _ => return None,
