@@ -252,9 +252,8 @@ impl Node for RemoteNode {
     }
 
     fn read_index(&mut self) -> Result<Index, Error> {
-        // The range of one key needs no view, and is cheap whether or not the key exists.
-        let options =
-            ScanOptions { from: vec![0], to: vec![0, 0], only: Some(self.address.clone()), ..ScanOptions::default() };
+        // The range before the first possible key needs no view, and its empty start is no hot key for `raftkv top`.
+        let options = ScanOptions { to: vec![0], only: Some(self.address.clone()), ..ScanOptions::default() };
         let began = Instant::now();
         let read = self.read(|client| client.count(&options));
         self.timeouts.for_reads.note(began.elapsed());

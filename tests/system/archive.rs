@@ -12,6 +12,7 @@ use rustix::fs::{CWD, RenameFlags, renameat_with};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
+use crate::diagnostics::{list, until};
 use crate::harness::load::{Load, parse_export};
 use crate::harness::{Cluster, Killed, LONG, Setup, assert_refused, raftkv, succeeded, wait_until};
 use crate::members::{member, start_waiting};
@@ -94,6 +95,14 @@ fn all_nodes_and_disks_are_destroyed_under_load_and_the_archive_has_the_writes_c
         status.status.success() && crate::harness::text(&status.stdout).matches("\nline ").count() == 2
     });
     assert_refused(&offline(&format!("get new --backup {archive}")), 2, "several lines");
+}
+
+#[test]
+fn the_reads_of_an_archiver_make_no_key_hot() {
+    let cluster = Cluster::start("archive-top", 1);
+    let _archiver = start(&cluster);
+    let top = until(&cluster, &["top"], |top| !list(&top["clients"]).is_empty());
+    assert!(list(&top["keys"]).is_empty(), "{top}");
 }
 
 /// Counterexample: the archiver knows only the members that it found at its start.
