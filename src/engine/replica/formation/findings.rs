@@ -181,7 +181,8 @@ impl Formation {
 
     /// Warnings about differences between the `peers` setting and the stored member list, which takes precedence.
     pub(in crate::replica) fn flag_warnings(&self) -> Vec<String> {
-        if self.identity().is_none() || self.joins || self.initial_members.is_empty() {
+        let Some(identity) = self.identity() else { return Vec::new() };
+        if self.joins || self.initial_members.is_empty() {
             return Vec::new();
         }
         // No member can record the addresses of a sole one, and it ignores all other entries.
@@ -205,9 +206,13 @@ impl Formation {
                 ),
             });
         }
-        let unnamed = |member: &&Member| !self.initial_members.iter().any(|flag| flag.id == member.id);
-        for member in self.members.iter().filter(unnamed) {
-            warnings.push(format!("--peers leaves out node {}, which belongs to the cluster", member.id));
+        // A node that was added later has `join`, and need not be in anyone's `peers`.
+        for member in &self.members {
+            let is_founder = identity.members.iter().any(|founder| founder.id == member.id);
+            let is_named = self.initial_members.iter().any(|flag| flag.id == member.id);
+            if is_founder && !is_named {
+                warnings.push(format!("--peers leaves out node {}, which belongs to the cluster", member.id));
+            }
         }
         warnings
     }

@@ -359,6 +359,17 @@ fn differing_flags_are_reported_and_the_stored_members_win() {
 }
 
 #[test]
+fn the_flags_need_not_name_a_node_that_was_added() {
+    let identity = format_of_three();
+    let mut zero = node(0, 10, 3, Some(&identity));
+    let mut grown = Configuration::of(&identity);
+    grown.voters.push(Member { incarnation: Incarnation(13), ..members(4).remove(3) });
+    let grown = Arc::new(grown);
+    zero.set_configuration(&grown, &grown);
+    assert_eq!(zero.flag_warnings(), [""; 0]);
+}
+
+#[test]
 fn refusals_are_shown_until_the_peer_connects() {
     let mut zero = node(0, 10, 3, None);
     let unauthenticated = node(1, 11, 5, None).hello();
