@@ -184,6 +184,10 @@ impl Local {
     /// Handles a peer's refusal of this node.
     pub fn turned_away(&mut self, by: Option<NodeId>, reason: Reason, text: &str, is_member: bool) {
         let refusal = ReceivedRefusal::decode(self.settings.id, by, text);
+        // A removal is no fault, and the stop that it causes gives the reason.
+        if reason != Reason::Removed {
+            self.effects.warnings.push(refusal.finding.text.clone());
+        }
         if let Some(stop) = stale_disks::stop_if_outdated(reason, &refusal, &self.formation, &self.settings, is_member)
         {
             if stop.mark == Some(Mark::Removed) {
@@ -191,7 +195,6 @@ impl Local {
             }
             self.effects.stop = Some(stop);
         }
-        self.effects.warnings.push(refusal.finding.text.clone());
         self.names_changed |= self.formation.turned_away(by, refusal);
         self.effects.warnings.extend(self.formation.replaced_cluster());
     }

@@ -20,7 +20,7 @@ use engine::replica::{
     ConditionChange, Effect, Effects, Enrolment, Input, LastCopy, Mark, PeerMessage, Published, Replica, Request, Stop,
 };
 use kv::memory_policy::Offer;
-use log::{error, info, warn};
+use log::{info, warn};
 use mio::{Events, Poll};
 use protocol::configuration::Configuration;
 use protocol::format::Member;
@@ -429,7 +429,9 @@ impl RaftLoop {
     /// Marks the data directory as removed, and has the server stop as on a signal, so that its last replies are sent (C-35).
     fn retire(&self, stop: Stop) {
         if self.process.removal.set(stop.clone()).is_ok() {
-            error!("stopping: {}", self.process.directory().mark_unusable(State::Removed, &stop.text));
+            self.process.directory().mark_unusable(State::Removed, &stop.text);
+            // The process prints the reason and the remedy when it exits.
+            info!("stopping, because this node was removed from the cluster");
             system::ask_for_shutdown();
         }
     }

@@ -33,6 +33,8 @@ fn a_removed_founder_is_added_again_with_its_usual_settings_c35() {
     db0.succeed("raftkv member remove 2");
     let remedy = "start it with an empty data directory and with the members in `peers` or `join`";
     let at_exit = db2.wait_for_exit(78, remedy);
+    let log = db2.log();
+    assert!(log.matches(remedy).count() == 1 && !log.contains("ERROR"), "{log}");
     let at_start = db2.refused_start(78, remedy).replace(" ID`", " 2`");
     assert_eq!(quoted(&at_start, "raftkv"), quoted(&at_exit, "raftkv"));
     db2.move_data_away().start();
