@@ -31,6 +31,9 @@ pub use sole_member::sole_member;
 pub use stored_keys::{StoredKeys, stored_keys};
 pub(crate) use survivor::Survivor;
 
+/// A restore refuses a directory that has data.
+const MOVE_ASIDE: &str = "Before the restore, move each old data directory aside";
+
 /// An error from reading a data directory or writing the snapshot file.
 #[derive(Debug, thiserror::Error)]
 pub enum RecoverError {

@@ -11,6 +11,7 @@ use protocol::pair::Witness;
 use serde_json::{Value, json};
 use storage::snapshot::{witness_json, witness_name};
 
+use super::MOVE_ASIDE;
 use super::survivor::Survivor;
 
 /// The pairing in the newest configuration of the chosen directory.
@@ -80,7 +81,7 @@ impl StoredPairing {
         if self.is_armed {
             writeln!(f, "\n\nThey elect no leader if the witness shows that one of them has gone on alone")?;
             writeln!(f, "later, and `raftkv status` then says so. To give up the writes of that time,")?;
-            writeln!(f, "create a new cluster. The `data` setting must name a new directory:")?;
+            writeln!(f, "create a new cluster. {MOVE_ASIDE}:")?;
             writeln!(f, "  raftkv recover save {} recovered.snap", self.dir)?;
             writeln!(f, "  raftkv snapshot restore recovered.snap --config raftkv.toml")?;
             write!(f, "If the node runs as etcd, start it once with --force-new-cluster instead.")?;

@@ -14,12 +14,12 @@ use notation::quoted;
 use protocol::{ClusterId, EntryId, Index, NodeId};
 use serde_json::{Value, json};
 
-use super::RecoverError;
 use super::forks::{self, Branch, Comparison};
 use super::pair::StoredPairing;
 use super::restart::{Restart, Voter, sorted_ids};
 use super::survivor::Survivor;
 use super::uncertain::Uncertain;
+use super::{MOVE_ASIDE, RecoverError};
 
 /// The condition of every claim that nothing is lost. The files cannot prove it.
 const CONDITION: &str = "no directory is an older copy";
@@ -327,7 +327,7 @@ impl Plan {
                 lost.list(f)?;
             }
         }
-        writeln!(f, "\nThen create a new cluster. The `data` setting must name a new directory:")?;
+        writeln!(f, "\nThen create a new cluster.\n{MOVE_ASIDE}:")?;
         writeln!(f, "  raftkv snapshot restore recovered.snap --config raftkv.toml")?;
         write!(f, "If the chosen node runs as etcd, start it once with --force-new-cluster instead.")
     }
@@ -341,10 +341,7 @@ impl Plan {
         }
         self.uncertain(f)?;
         writeln!(f, "\nIf that node runs as etcd, start it once with --force-new-cluster.")?;
-        writeln!(
-            f,
-            "Otherwise save its state and create a new cluster from it. The `data` setting\nmust name a new directory:"
-        )?;
+        writeln!(f, "Otherwise save its state and create a new cluster from it.\n{MOVE_ASIDE}:")?;
         writeln!(f, "  raftkv recover save {} recovered.snap", word(&self.choice))?;
         write!(f, "  raftkv snapshot restore recovered.snap --config raftkv.toml")
     }

@@ -114,6 +114,7 @@ fn the_last_term_counts_before_the_length() {
     assert!(plan.json()["use"] == "/node-1" && plan.json()["last_index"] == 3, "{plan}");
     let plan = plan_on(&disk, &[node(&disk, 2, &[1, 2, 2, 2])]).expect("it can be read");
     assert!(!plan.is_majority() && plan.to_string().contains("recover save /node-2"), "{plan}");
+    assert!(plan.to_string().contains("move each old data directory aside"), "{plan}");
 }
 
 #[test]
