@@ -72,8 +72,9 @@ pub enum ConfigError {
     NotYet(String),
     /// Two listeners have one port. Exit code 73, as for any port that is taken.
     PortTaken(String),
-    /// The machine lacks an address, a host name or a TLS file, which it may get later in its boot. A server exits with
-    /// 75, so that its supervisor starts it again. Any other command has the exit code of the inner error.
+    /// The machine lacks an address, a host name, a TLS file or a renewed certificate, which it may get later in its
+    /// boot. A server exits with 75, so that its supervisor starts it again. Any other command has the exit code of the
+    /// inner error.
     WhileBooting(Box<ConfigError>),
 }
 

@@ -157,9 +157,11 @@ fn material(
         Some(begins) if begins > now => Err(ConfigError::NotYet(text)),
         // The material's validity then causes a warning.
         Some(expired) if !is_used => check_at(expired).map_err(|_| ConfigError::TlsFiles(text)),
+        // A certificate may expire while the machine is off, and an agent then renews it during the boot.
+        Some(_) => Err(ConfigError::TlsFiles(text).followed_by("Renew it").while_booting()),
         // An agent may write the files during the boot, or their volume may be mounted late.
         None if matches!(path.try_exists(), Ok(false)) => Err(ConfigError::TlsFiles(text).while_booting()),
-        _ => Err(ConfigError::TlsFiles(text)),
+        None => Err(ConfigError::TlsFiles(text)),
     }
 }
 

@@ -8,7 +8,7 @@ use rcgen::{GeneralSubtree, NameConstraints, date_time_ymd};
 
 use super::pki::{Identity, ca_params, load, load_as, node_params, params};
 use super::{cli, counter, file_flags, get, prepare, secure, start, status, until};
-use crate::harness::{Cluster, raftkv, said};
+use crate::harness::{Cluster, LONG, raftkv, said};
 
 const DAY: i64 = 86_400;
 
@@ -112,6 +112,18 @@ fn dates_refuse_a_certificate_only_if_it_is_used_and_time_cannot_help() {
         let said = check(&cluster, flags);
         assert!(said.0 == code && said.1.contains(words), "{years:?} {flags}: {said:?}");
     }
+}
+
+#[test]
+fn a_start_with_an_expired_certificate_is_retried_by_the_supervisor() {
+    let ca = Identity::ca();
+    let mut cluster = prepare("tls-expired-start", 1, &ca, &[]);
+    let [from, until] = [2001, 2002].map(|year| date_time_ymd(year, 1, 1));
+    let expired = ca.issue(node_params(), |params| (params.not_before, params.not_after) = (from, until));
+    expired.install(&cluster.dir, 0, &ca.pem);
+    cluster.start_node(0);
+    assert_eq!(cluster.wait_exit(0, LONG), Some(75), "{}", cluster.log(0));
+    assert!(cluster.log(0).contains("expired on 2002-01-01 00:00 UTC. Renew it"));
 }
 
 #[test]
