@@ -25,8 +25,11 @@ of the peers' CA in --peer-crl-file. Let etcd trust no other CA that has
 revoked a certificate. This makes one file for each list, and names its CA:
   csplit -sz -f list- revoked.crl '/BEGIN X509 CRL/' '{*}'
   for f in list-??; do
-    echo $f.der; openssl crl -in $f -issuer -outform DER -out $f.der
-  done";
+    echo $f.der
+    openssl crl -in $f -issuer -lastupdate -outform DER -out $f.der
+  done
+etcd reads only one list of a CA. If a CA has several, take the newest, and
+check with `openssl crl -in FILE -text` that it has the others' serials.";
 
 /// The settings of the members that matter to etcd in their place.
 #[derive(Debug)]
@@ -149,5 +152,6 @@ mod tests {
         assert_eq!(steps([&[], &[]]), (0, false, false));
         assert_eq!(steps([&[], &["a"]]), (1, true, true), "an empty list may precede that of the one CA");
         assert_eq!(steps([&["a"], &["b"]]), (1, true, true));
+        assert!(CONVERT_LISTS.contains("-lastupdate"), "two lists of one CA can be told apart");
     }
 }
