@@ -232,20 +232,9 @@ fn csv_loses_its_quotes_and_an_unclosed_one_stops_the_whole_file() {
 }
 
 #[test]
-fn no_row_of_scan_passes_for_the_header_of_csv() {
-    let cluster = Cluster::start("input-header-row", 1);
-    cluster.ok(&["put", "Key", "Value"]);
-    let rows = cluster.ok(&["scan"]);
-    cluster.ok(&["remove", "Key"]);
-    assert_refused(&piped(&cluster, &["import"], rows.as_bytes()), 2, "--scan-rows");
-    succeeded(&piped(&cluster, &["import", "--scan-rows"], rows.as_bytes()));
-    assert_eq!(cluster.ok(&["get", "Key"]).trim_end(), "Value");
-}
-
-#[test]
 fn a_first_key_is_printed_and_imported_like_any_other() {
     let cluster = Cluster::start("input-first-keys", 1);
-    for (key, value) in [("BZh91AY&SY", "1"), ("Export", ""), ("Setting", "Value"), ("key", "values"), ("{a", "1")] {
+    for (key, value) in [("BZh91AY&SY", "1"), ("Export", ""), ("Setting", "Value"), ("key", "value"), ("{a", "1")] {
         cluster.ok(&["put", key, value]);
         let rows = cluster.ok(&["scan"]);
         assert_eq!(rows, format!("{key}\t{value}\n"));

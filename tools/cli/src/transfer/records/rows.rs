@@ -5,17 +5,13 @@ use std::io::Read;
 use notation::is_unprintable;
 
 use super::letters::TextReader;
-use super::{Fault, KeyValue, Record, TakeRecord, table};
+use super::{Fault, KeyValue, Record, TakeRecord};
 use crate::text;
 
 /// Formats a key and its value as one row. A cell with quotes like a spreadsheet's gets `text:`, so that rows which have
-/// passed through a spreadsheet are refused. So does a row like the header of CSV, which `import` would skip.
+/// passed through a spreadsheet are refused.
 pub(crate) fn write(key: &[u8], value: &[u8]) -> String {
-    let row = format!("{}\t{}", key_cell(key), value_cell(value));
-    if table::delimiter_of_header(row.as_bytes()).is_some() {
-        return format!("text:{row}");
-    }
-    row
+    format!("{}\t{}", key_cell(key), value_cell(value))
 }
 
 fn key_cell(key: &[u8]) -> String {

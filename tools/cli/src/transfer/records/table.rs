@@ -30,7 +30,7 @@ fn read_header(letters: &mut TextReader<impl Read>) -> Result<u8, Fault> {
 }
 
 /// Returns the delimiter, if `line` is a header.
-pub(super) fn delimiter_of_header(line: &[u8]) -> Option<u8> {
+fn delimiter_of_header(line: &[u8]) -> Option<u8> {
     let line = line.strip_prefix("\u{feff}".as_bytes()).unwrap_or(line);
     let position = line.iter().position(|byte| b",;\t".contains(byte))?;
     let is_named = |cell: &[u8], name: &[u8]| {
