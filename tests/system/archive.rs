@@ -240,7 +240,8 @@ fn an_archiver_at_the_socket_of_a_follower_gets_times_c192() {
 #[test]
 fn an_expected_archive_is_missed_from_the_start_beside_another_and_after_a_restart_c196() {
     let mut cluster = Cluster::start_with("archive-expected", 1, Setup::with_flags(&["--archives=offsite"]));
-    let is_missed = |cluster: &Cluster| cluster.succeed("status").contains("the archive offsite lacks");
+    let is_missed =
+        |cluster: &Cluster| cluster.succeed("status").contains("the archive offsite has no full backup yet");
     assert!(is_missed(&cluster));
     let _other = start(&cluster);
     let working = format!("the archive {} is", location(&cluster));

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
+use client::{Client, Settings};
 use testkit::wait_for;
 
 use crate::harness::{Cluster, Setup, wait_until};
@@ -178,7 +179,9 @@ fn trace_writes(name: &str, count: usize, setup: Setup, sync_delay: Duration) ->
         wait_until(LONG, "strace attaches", || fs::read_to_string(&said).unwrap_or_default().contains("attached"));
     }
     let keys: Vec<String> = (0..count).map(|number| format!("ordered-{number:06}")).collect();
-    let mut client = cluster.client_at(leader, LONG);
+    // With a session, the client would probe a slow node, and the reply to that would pass for the write's.
+    let settings = Settings { timeout: LONG, sessions: false, ..Settings::new(vec![cluster.ports.client(leader)]) };
+    let mut client = Client::new(settings).expect("a client");
     for key in &keys {
         client.update(key.as_bytes(), b"value").expect("a healthy cluster writes");
     }

@@ -9,16 +9,16 @@ use testkit::wait_for;
 use crate::harness::{Cluster, LONG, Setup, succeeded};
 
 #[test]
-fn a_node_that_may_open_no_file_still_stops_in_order() {
+fn no_signal_makes_a_node_panic_that_may_open_no_file() {
     let mut cluster = Cluster::start("signals-no-files", 1);
     cluster.retry(LONG, &["update", "k", "v"]);
     let mut prlimit = Command::new("prlimit");
     succeeded(&prlimit.args(["--pid", &cluster.pid(0).to_string(), "--nofile=0:"]).output().expect("it runs"));
     cluster.signal(0, libc::SIGHUP);
-    cluster.wait_for_log(0, LONG, "SIGHUP");
     cluster.signal(0, libc::SIGTERM);
-    cluster.wait_exit(0, LONG);
-    assert!(cluster.log(0).contains("SIGTERM") && !cluster.log(0).contains("panicked"), "{}", cluster.log(0));
+    // The node fails at the next file that it needs, which may be before the signals arrive.
+    let code = cluster.wait_exit(0, LONG);
+    assert!(matches!(code, Some(base::exit::OK | base::exit::IO)), "{code:?}: {}", cluster.log(0));
 }
 
 #[test]
