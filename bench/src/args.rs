@@ -220,7 +220,8 @@ mod tests {
         assert_eq!((shape.name, shape.width), ("put", Concurrency::new(64, 16)));
         let shape: Shape = "get".parse().expect("a load");
         assert_eq!((shape.mix, shape.width), (Mix::only(Kind::Read), Concurrency::new(1, 1)));
-        for wrong in ["set:1", "put:0", "put:1x", "put:x", "put:1x1x1", ""] {
+        assert_eq!("set:1".parse::<Shape>().expect("a load").name, "update");
+        for wrong in ["scan:1", "put:0", "put:1x", "put:x", "put:1x1x1", ""] {
             assert!(wrong.parse::<Shape>().is_err(), "{wrong}");
         }
     }
