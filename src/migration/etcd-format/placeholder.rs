@@ -9,8 +9,8 @@ use crate::{FileError, Unusable};
 /// The contents of the file. The first line identifies the file.
 pub const TEXT: [&str; 2] = [
     "This member runs raftkv, whose data is in ../raftkv.\n",
-    "This file has no data, so a copy of it is no backup. `raftkv recover save DATA-DIR FILE` saves a stopped member,\n\
-     and `raftkv snapshot convert --to etcd` turns that into a file that etcd restores.\n",
+    "This file has no data, so a copy of it is no backup. `raftkv recover save DATA-DIR FILE --keep-witness` saves a\n\
+     stopped member, and `raftkv snapshot convert --to etcd` turns that into a file that etcd restores.\n",
 ];
 
 /// Returns true if the file at `path` is a placeholder.

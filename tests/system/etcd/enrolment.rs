@@ -231,7 +231,7 @@ fn a_founder_keeps_the_writes_since_its_rollback_for_the_operator_c136() {
     Gateway::connect(&deployed.cluster, 0).put("forked", "v");
     deployed.start(1, &joiner);
     assert_eq!(deployed.cluster.wait_exit(0, LONG), Some(78));
-    deployed.wait_for_line(0, "`raftkv recover save` can write those writes to a file");
+    deployed.wait_for_line(0, "`raftkv recover save --keep-witness` can write those writes to a file");
     let [data, file] = [data, deployed.path("forked.snap")].map(|path| path.display().to_string());
     let saved = deployed.cluster.ok(&["recover", "save", &data, &file]);
     assert!(saved.contains("saved 1 key"), "{saved}");
@@ -291,7 +291,7 @@ fn founders_that_have_served_on_old_copies_keep_their_writes_for_the_operator_c1
     for (node, flags) in flags.iter().enumerate().take(2) {
         deployed.start(node, flags);
         assert_eq!(deployed.cluster.wait_exit(node, LONG), Some(78));
-        deployed.wait_for_line(node, "`raftkv recover save` can write those writes to a file");
+        deployed.wait_for_line(node, "`raftkv recover save --keep-witness` can write those writes to a file");
     }
     let [data, file] = ["node-0", "forked.snap"].map(|name| deployed.path(name).display().to_string());
     let saved = deployed.cluster.ok(&["recover", "save", &data, &file]);

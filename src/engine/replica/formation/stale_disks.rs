@@ -198,9 +198,9 @@ pub fn intercept_other_history(
 fn stop_with_own_writes(why: &str) -> Stop {
     let text = format!(
         "{why}. The writes that it has acknowledged since then are not in the cluster. Keep the directory until you \
-         have chosen. If the other nodes have a leader, `raftkv recover save` can write those writes to a file, and a \
-         start with an empty directory gives them up. Otherwise, stop them, and run `raftkv recover plan` on all \
-         directories"
+         have chosen. If the other nodes have a leader, `raftkv recover save --keep-witness` can write those writes \
+         to a file, and a start with an empty directory gives them up. Otherwise, stop them, and run `raftkv recover \
+         plan` on all directories"
     );
     Stop { exit_code: exit::REFUSED, text, mark: Some(Mark::Stale) }
 }
