@@ -51,6 +51,9 @@ struct SurvivorFacts {
 #[derive(Clone, Debug, Default)]
 pub struct Closing {
     place: Witness,
+    cluster: ClusterId,
+    /// The backup has a witness, but the settings do not lead to it.
+    is_omitted: bool,
     /// Some epoch was found and closed. The cluster of a backup may never have had this witness.
     has_closed: bool,
     /// Another disk has won a ticket, so it may have acknowledged writes that the survivor lacks.
@@ -91,7 +94,8 @@ impl Epochs {
     /// be repeated.
     pub fn close(&self, bucket: &mut dyn WitnessBucket) -> Closing {
         let is_left_behind = self.survivor.is_some_and(|survivor| survivor.is_left_behind);
-        let mut closing = Closing { place: self.place.clone(), is_left_behind, ..Closing::default() };
+        let mut closing =
+            Closing { place: self.place.clone(), cluster: self.cluster, is_left_behind, ..Closing::default() };
         closing.failure = self.close_all(bucket, &mut closing).err();
         closing
     }
@@ -188,6 +192,11 @@ fn close_one(Ticket { witness, epoch }: Ticket, bucket: &mut dyn WitnessBucket) 
 }
 
 impl Closing {
+    /// The result of a restore whose settings name no witness. Returns `None` if the backup has none either.
+    pub fn omitted(restored: &RestoredNode) -> Option<Closing> {
+        restored.dropped_witness.map(|_| Closing { is_omitted: true, ..Closing::default() })
+    }
+
     fn is_closed(&self) -> bool {
         self.has_closed && self.failure.is_none()
     }
@@ -197,12 +206,18 @@ impl Closing {
         if !self.is_closed() {
             return None;
         }
-        Some(format!("closed the witness {}: it lets no old member begin to lead alone", witness_name(&self.place)))
+        let (name, cluster) = (witness_name(&self.place), self.cluster.0);
+        Some(format!("closed the witness {name}: it lets no member of cluster {cluster:016x} begin to lead alone"))
     }
 
     /// Each warning is one line.
     pub fn warnings(&self) -> Vec<String> {
         let mut warnings = Vec::new();
+        if self.is_omitted {
+            let text = "the old pair's witness is not closed, because no settings name it for this data directory. If \
+                        the new cluster replaces that pair, stop its members, and never start one on its old data directory";
+            warnings.push(text.to_owned());
+        }
         if self.other_has_ticket || self.is_left_behind {
             let sign =
                 if self.other_has_ticket { "has the witness's ticket" } else { "could go on without the witness" };

@@ -364,7 +364,9 @@ pub(crate) fn close_old_witness(
     settings: Option<&Path>,
 ) -> Option<recover::Closing> {
     // The node reports an invalid setting when it starts.
-    let (place, access) = config::node_witness(settings, node).ok()??;
+    let Ok(Some((place, access))) = config::node_witness(settings, node) else {
+        return recover::Closing::omitted(restored);
+    };
     Some(close_epochs(&recover::Epochs::of_backup(restored, place)?, &access))
 }
 

@@ -13,6 +13,7 @@ use super::{LOCATION, Pair};
 use crate::harness::{LONG, assert_refused, raftkv, succeeded, wait_until};
 
 const CLOSED: &str = "closed the witness s3://example/pair";
+const LEFT_OPEN: &str = "warning: the old pair's witness is not closed";
 
 fn path(pair: &Pair, name: &str) -> String {
     pair.dir.join(name).display().to_string()
@@ -80,8 +81,9 @@ fn a_restore_closes_the_witness_of_its_settings_and_a_drill_does_not_c393() {
     let mut pair = with_old_backup("closing-restore");
     lose_power(&mut pair);
     let witness = naming(&pair, LOCATION);
-    restore(&pair, "drill", "", &[]);
-    restore(&pair, "production", &witness, &["--data", &path(&pair, "borrowed")]);
+    let drill = restore(&pair, "drill", "", &[]);
+    let borrowed = restore(&pair, "production", &witness, &["--data", &path(&pair, "borrowed")]);
+    assert!(drill.contains(LEFT_OPEN) && borrowed.contains(LEFT_OPEN), "{drill}{borrowed}");
     assert_eq!(pair.tickets(), [""; 0]);
     pair.store.set_mode(Mode::Hangs);
     let unclosed = restore(&pair, "unclosed", &witness, &[]);
