@@ -1,7 +1,8 @@
 //! The reply to an executed Put, DeleteRange or Txn (C-91).
 //!
 //! No key is written twice. An operation therefore sees each key either as the transaction has left it, if an earlier operation wrote it, or else
-//! as it was one revision before, unless the entry has expired it. Both states are in the history, so replies of any size bypass the Raft thread.
+//! as it was one revision before, unless the entry has expired it. Both states are in the history, so replies of any
+//! size bypass the Raft thread.
 
 use std::sync::Arc;
 
