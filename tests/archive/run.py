@@ -197,10 +197,9 @@ def s3() -> None:
         "env", f"AWS_ACCESS_KEY_ID={user}", "AWS_SECRET_ACCESS_KEY=wrong", *command, exits=1
     )
     assert "NoSuchBucket" in run(RAFTKV, "archive", "status", "s3://missing", exits=1)
-    assert (
-        "certificate"
-        in run("env", "AWS_CA_BUNDLE=certs/public.crt", RAFTKV, "archive", "status", location, exits=1).lower()
-    )
+    status = [RAFTKV, "archive", "status", location]
+    assert "certificate" in run("env", "--unset=AWS_CA_BUNDLE", *status, exits=1).lower()
+    assert "nothing that can be restored" in run("env", "AWS_CA_BUNDLE=certs/public.crt", *status, exits=9)
     # These values cannot be compressed below the size of one part.
     run(
         RAFTKV,
