@@ -5,7 +5,7 @@ use std::fs;
 use testkit::wait_for;
 
 use crate::harness::{Cluster, LONG, text};
-use crate::live_copies::{Files, findings, read};
+use crate::live_copies::{Files, findings, put_back, read};
 use crate::recover_copies::revert_volume;
 use crate::snapshots::{BY_HAND, cluster, is_cut_off};
 
@@ -171,4 +171,38 @@ fn a_member_that_cannot_commit_declares_no_node_of_the_majority_stale_c284() {
     cluster.start_node(0);
     cluster.retry(LONG, &["get", "forked"]);
     assert!(!cluster.data(0).join("STALE").exists());
+}
+
+#[test]
+fn replaced_disks_that_have_served_together_keep_their_writes_c136() {
+    let mut cluster = Cluster::start_founders("fork-replaced", 3, 5);
+    cluster.succeed("put early value");
+    cluster.kill_all();
+    let volumes = [0, 1].map(|node| read(&cluster, node, |_| true));
+    cluster.start_all();
+    for node in ["3", "4"] {
+        cluster.retry(LONG, &["member", "add", node]);
+    }
+    for node in [0, 1] {
+        cluster.kill(node);
+        put_back(&cluster, node, &Files::new());
+        cluster.start_node(node);
+        cluster.retry(LONG, &["member", "replace", &node.to_string()]);
+    }
+    cluster.wait_caught_up();
+
+    cluster.kill_all();
+    for (node, volume) in volumes.iter().enumerate() {
+        put_back(&cluster, node, volume);
+        cluster.start_node(node);
+    }
+    cluster.retry(LONG, &["update", "forked", "acknowledged"]);
+    (2..5).for_each(|node| cluster.start_node(node));
+    for node in [0, 1] {
+        assert_eq!(cluster.wait_exit(node, LONG), Some(78));
+        assert!(cluster.log(node).contains("`raftkv recover save --keep-witness` can write those writes"));
+    }
+    let [data, file] = [cluster.data(0), cluster.dir.join("saved")].map(|path| path.display().to_string());
+    cluster.ok(&["recover", "save", "--keep-witness", &data, &file]);
+    assert_eq!(cluster.ok(&["get", "forked", "--backup", &file]).trim(), "acknowledged");
 }

@@ -67,7 +67,7 @@ impl Formation {
                 match member.filter(|_| has_data) {
                     // A retired machine whose node id now belongs to another machine must keep its data and stay out.
                     Some(by) if !is_member && by.peer_address == peer.address => {
-                        let absent = if is_by_url { self.absent_members(node, |_| true) } else { Vec::new() };
+                        let absent = self.absent_members(node, |_| true);
                         NotAdmitted::Replaced { node, by: by.incarnation, absent }
                     }
                     _ => NotAdmitted::Removed(node),
