@@ -245,13 +245,14 @@ def registry_outlasts_an_outage(stage):
     instance.prints("registered")
 
     def created():
-        return json.loads(stage.raftkv("get", "web/10.0.0.7", "-o", "json"))["create_revision"]
+        rows = stage.raftkv("scan", "web/", "-o", "json").splitlines()
+        return [json.loads(row)["create_revision"] for row in rows]
 
-    before = created()
+    [before] = created()
     stage.raftkv("dev", "kill", 0)
     instance.goes_on_for(15)  # This is the TTL.
     stage.raftkv("dev", "start")
-    until("it registers again", lambda: stage.keys("web/") and created() > before)
+    until("it registers again", lambda: any(revision > before for revision in created()))
     successor = stage.start()
     instance.kill()
     assert not successor.output(), "the key of the dead instance has yet to expire"
