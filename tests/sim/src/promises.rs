@@ -193,10 +193,14 @@ impl World {
 
     /// Whether the node `from` runs, and is `to` or is connected to it.
     fn has_link(&self, from: NodeId, to: NodeId) -> bool {
-        let node = &self.nodes[from.0 as usize];
-        let Some(process) = &node.process else { return false };
-        let members = process.replica.published().membership(node.local(self.queue.now())).members;
-        from == to || members.iter().any(|state| state.member.id == to && state.is_connected)
+        // In a deployment, a node's id is not the number of its host.
+        self.nodes.iter().any(|node| {
+            let Some(process) = node.process.as_ref().filter(|it| it.writer.wal().meta().node == from) else {
+                return false;
+            };
+            let members = process.replica.published().membership(node.local(self.queue.now())).members;
+            from == to || members.iter().any(|state| state.member.id == to && state.is_connected)
+        })
     }
 
     /// Checks that each node keeps its promise not to vote during a read lease (C-14). Checking reads is not enough, because a read is stale
