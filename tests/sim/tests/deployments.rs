@@ -30,7 +30,8 @@ fn a_member_keeps_its_history_from_a_rolled_back_majority_c284() {
 #[test]
 fn copies_that_were_a_majority_keep_their_files_c136() {
     let favoured = Action::set_of(&[Action::Add, Action::Promote, Action::Outgrow]);
-    for seed in 0..amount(2, 100) {
+    // In the last seed, the real leader is elected with a copy's vote.
+    for seed in (0..amount(2, 100)).chain([1_799_411_682_241_023_182]) {
         runs::run(Profile { favoured, ..Profile::deployment(seed) }).unwrap_or_else(|line| panic!("{line}"));
     }
 }

@@ -130,7 +130,7 @@ impl World {
         }
     }
 
-    fn names_fork(&self, host: u32) -> bool {
+    pub(super) fn names_fork(&self, host: u32) -> bool {
         self.has_finding(host, "has writes that a leader lacks")
     }
 }

@@ -71,9 +71,11 @@ impl World {
         Step::Outgrown(hosts)
     }
 
-    /// Gives all copies up, once all have exited.
+    /// Gives all copies up, once each has exited or reports the fork. A leader that was elected with a copy's vote does
+    /// not stop it (C-38), and the copy then refutes that leader (C-284).
     pub(super) fn continue_outgrown(&mut self, hosts: Vec<u32>) -> Step {
-        if hosts.iter().any(|host| self.nodes[*host as usize].flags.is_some()) {
+        let is_unnoticed = |host: &u32| self.nodes[*host as usize].flags.is_some() && !self.names_fork(*host);
+        if hosts.iter().any(is_unnoticed) {
             return Step::Outgrown(hosts);
         }
         if hosts.len() > 1 && self.deployer.live_copies.forked.is_some() {
