@@ -101,6 +101,7 @@ fn members_come_and_go_without_a_step_for_the_witness_c386() {
     pair.succeed("member remove 1");
     pair.succeed("put alone 2");
     pair.restart(2);
+    pair.wait_for_leader();
     assert_eq!(pair.succeed("get before").trim(), "1");
 }
 

@@ -80,6 +80,7 @@ fn a_pair_that_finds_a_time_alone_after_its_election_has_a_problem_until_that_is
     let mut pair = reverted_survivor("pair-found-later");
     pair.store.set_mode(Mode::Denies);
     pair.start_all();
+    pair.wait_for_leader();
     pair.succeed("put without-bucket 1");
     pair.store.set_mode(Mode::Works);
     pair.wait_until_armed();
@@ -106,6 +107,7 @@ fn a_copy_that_its_partner_has_refused_does_not_claim_after_a_restart_c383() {
     pair.stop(0, LONG);
     assert!(Command::new("cp").arg("-a").args([&data, &copy]).status().expect("cp runs").success());
     pair.start_all();
+    pair.wait_for_leader();
     pair.succeed("put later 1");
     lose_power(&mut pair);
     fs::remove_dir_all(&data).and_then(|()| fs::rename(&copy, &data)).expect("the copy is put back");

@@ -51,6 +51,7 @@ fn a_store_that_hangs_delays_no_write_no_start_and_no_stop() {
     pair.stop(0, LONG);
     pair.stop(1, LONG);
     pair.start_all();
+    pair.wait_for_leader();
     pair.succeed("put after 2");
     assert_eq!(pair.succeed("get before").trim(), "1");
 }
@@ -105,6 +106,7 @@ fn a_sole_voter_starts_by_the_witness_or_else_by_a_claim_c388() {
     pair.kill(1);
     pair.succeed("put alone 1");
     pair.restart(0);
+    pair.wait_for_leader();
     pair.succeed("put restarted 2");
 
     pair.store.set_mode(Mode::Down);
