@@ -10,6 +10,7 @@ use super::members::member;
 use super::*;
 use crate::limits::WITNESS_CHANGE_MS;
 
+mod links;
 mod stalls;
 mod stops;
 mod trust;

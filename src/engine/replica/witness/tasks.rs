@@ -21,6 +21,7 @@ use crate::replica::{
 #[derive(Debug)]
 pub struct BucketTasks {
     own: Holder,
+    election_timeout: Span,
     random: SplitMix64,
     /// The latest claim. It outlasts its task, so that a loser does not claim again.
     claim: Option<(Ticket, Claim)>,
@@ -53,11 +54,14 @@ enum Task {
 #[derive(Debug)]
 struct Work {
     task: Task,
+    began: Time,
     /// The append that must complete before a claim, because a winner with a hung disk would block both members.
     probe: Option<AppendSequence>,
     /// When the bucket has last answered a claim. The claim creates nothing before the first answer, because a node that
     /// only sends would take the ticket, and never learn of it.
     answered_at: Option<Time>,
+    /// The claim has sent a write, so the ticket may be taken.
+    has_written: bool,
     /// The progress of [`Task::Inspect`].
     inspection: Option<Inspection>,
     /// The number of the request whose answer is awaited.
@@ -71,6 +75,7 @@ impl BucketTasks {
     pub fn new(settings: &Settings) -> BucketTasks {
         BucketTasks {
             own: Holder { disk: settings.incarnation, process: settings.boot, committed: None },
+            election_timeout: settings.tuning.election_timeout_min,
             random: SplitMix64::new(settings.seed ^ settings.boot),
             claim: None,
             is_vouched_for: false,
@@ -143,8 +148,17 @@ impl BucketTasks {
     }
 
     fn begin(&mut self, now: Time, task: Task, raft: &mut Raft, effects: &mut Effects) {
-        let mut work =
-            Work { task, probe: None, answered_at: None, inspection: None, awaited: None, due: now, failures: 0 };
+        let mut work = Work {
+            task,
+            began: now,
+            probe: None,
+            answered_at: None,
+            has_written: false,
+            inspection: None,
+            awaited: None,
+            due: now,
+            failures: 0,
+        };
         match task {
             Task::Claim(ticket) => {
                 if self.claim_for(ticket).is_none() {
@@ -174,7 +188,10 @@ impl BucketTasks {
         }
         let action = match work.task {
             Task::Claim(_) if work.answered_at.is_none() => BucketAction::Read(BucketObject::Marker),
-            Task::Claim(_) => self.claim.and_then(|(_, claim)| claim.action()).expect("it is undecided"),
+            Task::Claim(_) => {
+                work.has_written = true;
+                self.claim.and_then(|(_, claim)| claim.action()).expect("it is undecided")
+            }
             Task::Inspect(_) => BucketAction::Read(work.inspection.expect("it has begun").object()),
             Task::Announce(ticket) => BucketAction::Create(BucketObject::Notice(ticket.epoch), Holder::NOBODY),
             Task::UseUpTicket(ticket) => BucketAction::Create(BucketObject::Ticket(ticket.epoch), self.own),
@@ -206,7 +223,13 @@ impl BucketTasks {
         work.due = now;
         let has_failed = answer == BucketAnswer::Failed;
         match (work.task, answer) {
-            (Task::Claim(_), _) if !has_failed && work.answered_at.is_none() => work.answered_at = Some(now),
+            (Task::Claim(_), _) if !has_failed && work.answered_at.is_none() => {
+                work.answered_at = Some(now);
+                // After a late answer, this may be the node whose network has failed. The other one then goes first.
+                if now.since(work.began) > self.election_timeout.half() {
+                    work.due = now + self.election_timeout;
+                }
+            }
             (Task::Claim(ticket), _) if !has_failed => {
                 work.answered_at = Some(now);
                 let (_, claim) = self.claim.as_mut().expect("a claim outlasts its task");
@@ -286,6 +309,14 @@ impl BucketTasks {
     pub fn is_claim_answered(&self, now: Time) -> bool {
         let answered_at = self.work.as_ref().and_then(|work| work.answered_at);
         answered_at.is_some_and(|at| now.since(at) < Span::millis(limits::STOP_CLAIM_MS))
+    }
+
+    /// Whether a claim goes on although the other member is back. If it were left after its write, nobody could use the
+    /// ticket, and the pair would need an election and a new id before it tolerates the next failure of that member.
+    pub fn must_finish_claim(&self, now: Time, ticket: Ticket) -> bool {
+        let Some(work) = &self.work else { return false };
+        let gets_answers = work.answered_at.is_some_and(|at| now.since(at) < Span::millis(limits::WITNESS_TIMEOUT_MS));
+        work.task == Task::Claim(ticket) && work.has_written && gets_answers
     }
 
     pub fn has_lost(&self, ticket: Ticket) -> bool {
