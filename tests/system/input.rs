@@ -203,7 +203,8 @@ fn wait_until_leaderless(cluster: &Cluster) {
 #[test]
 fn a_table_without_the_header_is_refused_with_the_way_to_save_it() {
     let cluster = Cluster::start("input-tables", 1);
-    let tables: [&[u8]; 6] = [
+    let tables: [&[u8]; 7] = [
+        b"key\tvalue\nmask\thex:ff\n",
         b"Country\tCapital\nFrance\tParis\n",
         b"app/city\t\"Old Town\"\n",
         b"Settings of the shop;\r\nkey;value\r\na;1\r\n",

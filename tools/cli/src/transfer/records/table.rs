@@ -1,4 +1,5 @@
-//! CSV with the header `key` and `value`, separated by a comma, a semicolon or a tab. Cells are literal.
+//! CSV with the header `key` and `value`, separated by a comma or a semicolon. Cells are literal. A header with a tab
+//! could not be told from a row of `scan`.
 //!
 //! The crate `csv` finds a meaning for any input: an unclosed quote takes in the rows after it. So each row is compared
 //! with the text from which it was parsed.
@@ -32,7 +33,7 @@ fn read_header(letters: &mut TextReader<impl Read>) -> Result<u8, Fault> {
 /// Returns the delimiter, if `line` is a header.
 fn delimiter_of_header(line: &[u8]) -> Option<u8> {
     let line = line.strip_prefix("\u{feff}".as_bytes()).unwrap_or(line);
-    let position = line.iter().position(|byte| b",;\t".contains(byte))?;
+    let position = line.iter().position(|byte| b",;".contains(byte))?;
     let is_named = |cell: &[u8], name: &[u8]| {
         let unquoted = cell.strip_prefix(b"\"").and_then(|cell| cell.strip_suffix(b"\""));
         unquoted.unwrap_or(cell).eq_ignore_ascii_case(name)

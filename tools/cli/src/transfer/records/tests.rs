@@ -162,7 +162,7 @@ fn a_fault_has_one_line_number_and_it_is_the_right_one() {
 #[test]
 fn csv_is_read_with_each_separator_and_line_end() {
     for header in ["key|value", "Key|VALUE", "\"key\"|\"value\"", "\u{feff}key|value"] {
-        for separator in [",", ";", "\t"] {
+        for separator in [",", ";"] {
             for end in ["\n", "\r\n", "\r"] {
                 let table = [header, "a|1", "  ", "|", "\"b\"|\"\u{20ac}\u{1f600}\""].join(end).replace('|', separator);
                 assert_eq!(pairs(table.as_bytes()), two([2, 5]), "{table:?}");
@@ -227,7 +227,8 @@ fn an_unclear_row_of_csv_is_refused_at_its_first_line() {
 
 #[test]
 fn no_other_table_is_read() {
-    for first in ["a\t1", "Setting\tValue", "Export", "key", "key|value", "value,key", "key, value", "key,value,note"] {
+    // `scan` prints the first of these for the key `key`, which a header would lose.
+    for first in ["key\tvalue", "a\t1", "Export", "key", "key|value", "value,key", "key, value", "key,value,note"] {
         let fault = pairs(format!("\n{first}\nkey,value\n").as_bytes()).expect_err(first);
         assert_eq!((fault.line, fault.kind), (2, FaultKind::Format), "{fault}");
     }
