@@ -220,7 +220,7 @@ impl WitnessClient {
             effects.suspected_copy = Some(is_suspected);
         }
         let on_trust = self.trust.ticket(now, appender.raft);
-        let is_wanted = |ticket: &_| now >= claims_at || may_claim && self.tasks.must_finish_claim(now, *ticket);
+        let is_wanted = |ticket: &_| now >= claims_at || may_claim && self.tasks.is_claim_firm(now, *ticket);
         let to_claim = self.tasks.claimable_ticket(on_trust, appender.raft).filter(is_wanted);
         self.tasks.advance(now, appender.formation.cluster(), to_claim, &mut self.arming, appender.raft, effects);
 

@@ -25,6 +25,8 @@ pub struct BucketTasks {
     random: SplitMix64,
     /// The latest claim. It outlasts its task, so that a loser does not claim again.
     claim: Option<(Ticket, Claim)>,
+    /// The last ticket for which a claim has sent a write, so that this process may be its holder.
+    written: Option<Ticket>,
     /// An operator has declared that the data directory is no copy.
     is_vouched_for: bool,
     pub inspections: Inspections,
@@ -54,14 +56,13 @@ enum Task {
 #[derive(Debug)]
 struct Work {
     task: Task,
-    began: Time,
     /// The append that must complete before a claim, because a winner with a hung disk would block both members.
     probe: Option<AppendSequence>,
     /// When the bucket has last answered a claim. The claim creates nothing before the first answer, because a node that
     /// only sends would take the ticket, and never learn of it.
     answered_at: Option<Time>,
-    /// The claim has sent a write, so the ticket may be taken.
-    has_written: bool,
+    /// Until this time, a claim goes on even if the other member is back. The bucket's answers extend it.
+    firm_until: Time,
     /// The progress of [`Task::Inspect`].
     inspection: Option<Inspection>,
     /// The number of the request whose answer is awaited.
@@ -78,6 +79,7 @@ impl BucketTasks {
             election_timeout: settings.tuning.election_timeout_min,
             random: SplitMix64::new(settings.seed ^ settings.boot),
             claim: None,
+            written: None,
             is_vouched_for: false,
             inspections: Inspections::default(),
             announced: None,
@@ -150,10 +152,9 @@ impl BucketTasks {
     fn begin(&mut self, now: Time, task: Task, raft: &mut Raft, effects: &mut Effects) {
         let mut work = Work {
             task,
-            began: now,
             probe: None,
             answered_at: None,
-            has_written: false,
+            firm_until: now + self.election_timeout.half(),
             inspection: None,
             awaited: None,
             due: now,
@@ -187,11 +188,12 @@ impl BucketTasks {
             return;
         }
         let action = match work.task {
-            Task::Claim(_) if work.answered_at.is_none() => BucketAction::Read(BucketObject::Marker),
-            Task::Claim(_) => {
-                work.has_written = true;
+            Task::Claim(ticket) if let Some(answered_at) = work.answered_at => {
+                self.written = Some(ticket);
+                work.firm_until = answered_at + Span::millis(limits::WITNESS_TIMEOUT_MS);
                 self.claim.and_then(|(_, claim)| claim.action()).expect("it is undecided")
             }
+            Task::Claim(_) => BucketAction::Read(BucketObject::Marker),
             Task::Inspect(_) => BucketAction::Read(work.inspection.expect("it has begun").object()),
             Task::Announce(ticket) => BucketAction::Create(BucketObject::Notice(ticket.epoch), Holder::NOBODY),
             Task::UseUpTicket(ticket) => BucketAction::Create(BucketObject::Ticket(ticket.epoch), self.own),
@@ -223,10 +225,10 @@ impl BucketTasks {
         work.due = now;
         let has_failed = answer == BucketAnswer::Failed;
         match (work.task, answer) {
-            (Task::Claim(_), _) if !has_failed && work.answered_at.is_none() => {
+            (Task::Claim(ticket), _) if !has_failed && work.answered_at.is_none() => {
                 work.answered_at = Some(now);
                 // After a late answer, this may be the node whose network has failed. The other one then goes first.
-                if now.since(work.began) > self.election_timeout.half() {
+                if now >= work.firm_until && self.written != Some(ticket) {
                     work.due = now + self.election_timeout;
                 }
             }
@@ -311,12 +313,10 @@ impl BucketTasks {
         answered_at.is_some_and(|at| now.since(at) < Span::millis(limits::STOP_CLAIM_MS))
     }
 
-    /// Whether a claim goes on although the other member is back. If it were left after its write, nobody could use the
-    /// ticket, and the pair would need an election and a new id before it tolerates the next failure of that member.
-    pub fn must_finish_claim(&self, now: Time, ticket: Ticket) -> bool {
-        let Some(work) = &self.work else { return false };
-        let gets_answers = work.answered_at.is_some_and(|at| now.since(at) < Span::millis(limits::WITNESS_TIMEOUT_MS));
-        work.task == Task::Claim(ticket) && work.has_written && gets_answers
+    /// Whether a claim goes on although the other member is back. A link that keeps failing may be up too briefly for
+    /// an election, and a claim that is left after its write keeps the other member from winning too.
+    pub fn is_claim_firm(&self, now: Time, ticket: Ticket) -> bool {
+        self.work.as_ref().is_some_and(|work| work.task == Task::Claim(ticket) && now < work.firm_until)
     }
 
     pub fn has_lost(&self, ticket: Ticket) -> bool {
