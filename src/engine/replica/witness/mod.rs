@@ -219,6 +219,7 @@ impl WitnessClient {
         if let Some(is_suspected) = self.trust.watch(appender.raft, appender.formation) {
             effects.suspected_copy = Some(is_suspected);
         }
+        self.tasks.has_head_start = self.reporting.has_head_start(now, timeout);
         let on_trust = self.trust.ticket(now, appender.raft);
         let is_wanted = |ticket: &_| now >= claims_at || may_claim && self.tasks.is_claim_firm(now, *ticket);
         let to_claim = self.tasks.claimable_ticket(on_trust, appender.raft).filter(is_wanted);

@@ -69,12 +69,17 @@ impl Partner {
     /// The time from which the partner has been silent or disconnected for too long.
     fn absent_at(&self, own: &PairReport, election_timeout: Span) -> Time {
         // If only the link has failed, both members claim. The one that would serve worse waits twice as long.
-        let rank = |report: &PairReport| (Reverse(report.is_stalled), report.priority);
         let is_outranked = self.report.is_some_and(|report| rank(&report) > rank(own));
         let factor = 1 + u64::from(is_outranked);
         let silent_at = self.heard + election_timeout.times(factor);
         let disconnected = Span::millis(limits::PARTNER_DISCONNECTED_MS).times(factor);
         silent_at.min(self.disconnected_since.map_or(Time::NEVER, |since| since + disconnected))
+    }
+
+    /// Whether the partner may be alive, hear nothing either, and still be leaving the first claim to this node.
+    pub fn may_be_waiting(&self, now: Time, own: &PairReport, election_timeout: Span) -> bool {
+        let is_silent = self.disconnected_since.is_none() && !self.is_near(now, election_timeout);
+        is_silent && self.report.is_some_and(|report| rank(own) > rank(&report))
     }
 
     pub fn awaits_demotion(&self) -> bool {
@@ -92,6 +97,10 @@ impl Partner {
         let stays = !report.is_leaving || report.awaits_demotion;
         self.is_near(now, election_timeout) && stays && !report.is_stalled && !report.is_hung
     }
+}
+
+fn rank(report: &PairReport) -> (Reverse<bool>, u8) {
+    (Reverse(report.is_stalled), report.priority)
 }
 
 #[cfg(test)]

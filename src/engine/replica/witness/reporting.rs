@@ -110,6 +110,11 @@ impl Reporting {
         self.partner.as_ref().is_some_and(|partner| partner.works(now, election_timeout))
     }
 
+    /// Whether this node claims before a partner that may be about to claim too.
+    pub fn has_head_start(&self, now: Time, election_timeout: Span) -> bool {
+        self.partner.as_ref().is_some_and(|partner| partner.may_be_waiting(now, &self.own, election_timeout))
+    }
+
     /// The time from which the partner counts as failed, unless this node hears from it.
     pub fn partner_fails_at(&self, stalls: &Stalls, election_timeout: Span) -> Time {
         self.partner.as_ref().map_or(Time::NEVER, |partner| partner.fails_at(&self.own, stalls, election_timeout))

@@ -25,6 +25,8 @@ pub struct BucketTasks {
     random: SplitMix64,
     /// The latest claim. It outlasts its task, so that a loser does not claim again.
     claim: Option<(Ticket, Claim)>,
+    /// The other member may be leaving the first claim to this one.
+    pub has_head_start: bool,
     /// The last ticket for which a claim has sent a write, so that this process may be its holder.
     written: Option<Ticket>,
     /// An operator has declared that the data directory is no copy.
@@ -79,6 +81,7 @@ impl BucketTasks {
             election_timeout: settings.tuning.election_timeout_min,
             random: SplitMix64::new(settings.seed ^ settings.boot),
             claim: None,
+            has_head_start: false,
             written: None,
             is_vouched_for: false,
             inspections: Inspections::default(),
@@ -228,7 +231,7 @@ impl BucketTasks {
             (Task::Claim(ticket), _) if !has_failed && work.answered_at.is_none() => {
                 work.answered_at = Some(now);
                 // After a late answer, this may be the node whose network has failed. The other one then goes first.
-                if now >= work.firm_until && self.written != Some(ticket) {
+                if self.has_head_start && now >= work.firm_until && self.written != Some(ticket) {
                     work.due = now + self.election_timeout;
                 }
             }

@@ -59,6 +59,8 @@ fn a_claim_without_answers_is_left_when_the_link_returns() {
 #[test]
 fn a_member_that_may_hold_the_ticket_does_not_wait_after_a_late_answer() {
     let mut pair = PairRig::armed();
+    pair.rig.replicas[1].set_leader_priority(60);
+    pair.run(STEP.times(10));
     pair.rig.cut.insert(0);
     pair.run_until("node 1 has written", |pair| pair.tickets() == 1);
     pair.is_down = true;
@@ -69,4 +71,20 @@ fn a_member_that_may_hold_the_ticket_does_not_wait_after_a_late_answer() {
     pair.is_down = false;
     pair.delay_requests(Span::millis(200));
     assert!(pair.run_until("node 1 leads alone", |pair| pair.leads_alone(1)) < ELECTION_TIMEOUT);
+}
+
+#[test]
+fn a_late_answer_delays_no_claim_that_had_no_head_start() {
+    for (priority, is_killed) in [(50, false), (60, true)] {
+        let mut pair = PairRig::armed();
+        pair.rig.replicas[1].set_leader_priority(priority);
+        pair.run(STEP.times(10));
+        pair.rig.cut.insert(0);
+        if is_killed {
+            pair.rig.cut_off(0);
+        }
+        pair.run_until("node 1 claims", |pair| pair.is_claiming(1));
+        pair.delay_requests(Span::millis(200));
+        assert!(pair.run_until("node 1 leads alone", |pair| pair.leads_alone(1)) < ELECTION_TIMEOUT, "{priority}");
+    }
 }
