@@ -197,7 +197,7 @@ pub fn intercept_other_history(
 /// The exit of a node that may have served on a stale directory. It keeps its files, even under etcd's flags (C-136).
 fn stop_with_own_writes(why: &str) -> Stop {
     let text = format!(
-        "{why}. The writes that it has acknowledged since then are not in the cluster. Keep the directory until you \
+        "{why}. Any writes that it has acknowledged since then are not in the cluster. Keep the directory until you \
          have chosen. If the other nodes have a leader, `raftkv recover save --keep-witness` can write those writes \
          to a file, and a start with an empty directory gives them up. Otherwise, stop them, and run `raftkv recover \
          plan` on all directories"
