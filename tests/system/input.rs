@@ -247,6 +247,22 @@ fn a_first_key_is_printed_and_imported_like_any_other() {
 }
 
 #[test]
+fn an_imported_key_does_not_expire_with_the_one_that_it_replaces() {
+    let cluster = Cluster::start("input-replaced-expiry", 1);
+    let lease = cluster.ok(&["lease", "open", "--ttl", "1h"]);
+    let record = "{\"key\":\"a\",\"value\":\"kept\"}\n";
+    for (command, input) in
+        [(&["import"][..], record), (&["import"], "key,value\na,kept\n"), (&["import", "--scan-rows"], "a\tkept\n")]
+    {
+        for [option, expiry] in [["--ttl", "1h"], ["--lease", lease.trim()]] {
+            cluster.ok(&["update", "a", "old", option, expiry]);
+            succeeded(&piped(&cluster, command, input.as_bytes()));
+            assert_eq!(cluster.ok(&["export"]), record, "{input:?} over {option}");
+        }
+    }
+}
+
+#[test]
 fn a_key_with_a_lease_is_imported_only_as_an_option_says() {
     let cluster = Cluster::start("input-leases", 1);
     cluster.ok(&["history", "on"]);

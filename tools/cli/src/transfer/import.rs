@@ -197,14 +197,10 @@ impl Import<'_> {
         let operation = if self.creates { Operation::Put { key, value } } else { Operation::Update { key, value } };
         let mut builder = TransactionBuilder::default();
         // A TTL of 0 becomes 1 ms, so that a key that was about to expire still replaces any existing value.
-        let expiry = pair.ttl_ms.map(|ms| Ttl::For(ms.max(1))).or(pair.was_leased.then_some(Ttl::Forever));
-        let step = Step::change(operation).with_ttl(expiry.unwrap_or(Ttl::AsBefore));
-        let command = if value.len() > long_values::USUAL_BYTES_MAX || expiry.is_some() {
-            long_values::add_step(&mut builder, step, value.len());
-            Command::Transaction(builder.transaction())
-        } else {
-            operation.into()
-        };
+        let expiry = pair.ttl_ms.map_or(Ttl::Forever, |ms| Ttl::For(ms.max(1)));
+        long_values::add_step(&mut builder, Step::change(operation).with_ttl(expiry), value.len());
+        // A plain update would keep the expiry of the key that it replaces.
+        let command = Command::Transaction(builder.transaction());
         let submission = Submission::new(Token(number), Request::Write(command));
         self.client.pipeline().submit(Submission { timeout: Some(self.timeout), ..submission });
         self.in_flight.begin(number, pair.line, key, value.len());

@@ -29,8 +29,6 @@ pub(crate) struct KeyValue {
     pub(crate) value: Vec<u8>,
     /// The key's remaining time to live, in milliseconds.
     pub(crate) ttl_ms: Option<u64>,
-    /// The key had a lease, and is imported as a permanent key.
-    pub(crate) was_leased: bool,
 }
 
 impl Record {
@@ -41,8 +39,7 @@ impl Record {
         source.check_names(fields).map_err(invalid)?;
         let key = source.key(fields).map_err(invalid)?;
         // The lease comes before the value, because the locks of etcd have no value and those of Consul have flags.
-        let was_leased = source.has_lease(fields);
-        match (was_leased, leased) {
+        match (source.has_lease(fields), leased) {
             (true, None) => {
                 let key = text::excerpt(&text::show(&key));
                 let what = format!("the key `{key}` has a lease, which an import cannot restore");
@@ -53,7 +50,7 @@ impl Record {
         }
         let value = source.value(fields, &key).map_err(invalid)?;
         let pair = KeyValue::new(fields.line, key, value).map_err(invalid)?;
-        Ok(Self::KeyValue(KeyValue { ttl_ms: ttl_ms(fields).map_err(invalid)?, was_leased, ..pair }))
+        Ok(Self::KeyValue(KeyValue { ttl_ms: ttl_ms(fields).map_err(invalid)?, ..pair }))
     }
 }
 
@@ -68,7 +65,7 @@ impl KeyValue {
                 return Err(format!("the {what} has {} bytes, but the limit is {most}", bytes.len()));
             }
         }
-        Ok(Self { line, key, value, ttl_ms: None, was_leased: false })
+        Ok(Self { line, key, value, ttl_ms: None })
     }
 }
 
