@@ -1,7 +1,5 @@
 //! The Cluster service, and the header by which every reply names its cluster and member.
 
-use std::sync::Arc;
-
 use engine::replica::Called;
 use etcd_wire::messages::{
     Member, MemberAddRequest, MemberAddResponse, MemberId, MemberListRequest, MemberListResponse, MemberUpdateRequest,
@@ -47,15 +45,10 @@ pub fn members(context: &mut Context<'_>, request: &[u8], work: &mut Work, reply
     // Clients switch their endpoints to this list. That of a member that still receives its data is old, and that of a
     // stopped second cluster is not the real cluster's.
     let published = context.service.published();
-    if published.is_second_cluster() || context.shared.settings.is_under_etcd_flags && published.is_outsider() {
+    if published.is_outsider() {
         return Err(Status::NO_LEADER.into());
     }
-    let mut membership = context.service.published().listed();
-    if membership.voters.is_empty() {
-        // The cluster is not formed yet.
-        let voters = context.host.members().members.into_iter().map(|state| state.member).collect();
-        membership = Arc::new(Configuration { voters, ..Configuration::default() });
-    }
+    let membership = published.listed();
     list(context, &membership, None, reply);
     Ok(())
 }

@@ -236,7 +236,7 @@ impl FrontEnd {
     /// Fails the calls that have waited too long, and wakes those that have something to do from time to time.
     pub(crate) fn sweep(&self, client: &mut Client, service: &Service, out: &mut Vec<u8>) -> After {
         client.transport.sweep(service.now(), out);
-        if client.is_ungreeted && !self.is_absent(service.published()) {
+        if client.is_ungreeted && !is_absent(service.published()) {
             return After::Read;
         }
         let (now, calls) = (service.now(), &mut client.calls);
@@ -272,22 +272,16 @@ impl FrontEnd {
         (self.scratch.transaction, self.scratch.command, self.scratch.searches) = Default::default();
     }
 
-    /// Whether an etcd would not be running in this node's place: it has not joined its cluster (C-177), or its disk
-    /// has failed it (C-41f).
-    fn is_absent(&self, published: &Published) -> bool {
-        self.shared.settings.is_under_etcd_flags && published.is_outsider() || published.is_left_behind()
-    }
-
-    /// Whether a new connection stays without an answer, because this node [is absent](FrontEnd::is_absent).
+    /// Whether a new connection stays without an answer, because this node [is absent](is_absent).
     /// A gRPC client sends no call before the server's settings, so its balancer uses the other members. A probe sends
     /// its request at once, and is answered.
     #[cold]
-    fn withholds_greeting(&self, turn: &Turn<'_>) -> bool {
-        self.is_absent(turn.service.published()) && crate::http::is_bare_greeting(turn.input.untaken())
+    fn withholds_greeting(turn: &Turn<'_>) -> bool {
+        is_absent(turn.service.published()) && crate::http::is_bare_greeting(turn.input.untaken())
     }
 
     fn take_input(&mut self, client: &mut Client, turn: &mut Turn<'_>) -> Step {
-        client.is_ungreeted = matches!(client.transport, Transport::Unknown) && self.withholds_greeting(turn);
+        client.is_ungreeted = matches!(client.transport, Transport::Unknown) && Self::withholds_greeting(turn);
         if client.is_ungreeted {
             return Step::Needs(turn.input.untaken().len() + 1);
         }
@@ -544,4 +538,10 @@ impl Client {
     pub(crate) fn go_away(&mut self, why: &str, out: &mut Vec<u8>) {
         self.transport.go_away(why, out);
     }
+}
+
+/// Whether an etcd would not be running in this node's place: it has not joined its cluster (C-177), or its disk has
+/// failed it (C-41f).
+fn is_absent(published: &Published) -> bool {
+    published.is_outsider() || published.is_left_behind()
 }

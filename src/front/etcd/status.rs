@@ -101,6 +101,7 @@ statuses! {
     COMPRESSED = Unimplemented, "raftkv: compressed requests are not supported: turn compression off in the client";
     KEY_TOO_LONG = InvalidArgument, "raftkv: a key is longer than 4 KiB or key-bytes-max; the request was not executed";
     TOO_DEEP = InvalidArgument, "raftkv: a transaction may have 15 levels and 4,096 operations, or 49,152 if etcd-operations-max is raised; the request was not executed";
+    OUTSIDE = Unavailable, "raftkv: this node has not joined its cluster yet, so the request was not executed; `raftkv status` shows what it waits for";
     NO_HISTORY = Unavailable, "raftkv: history is not on yet, so the request was not executed; it needs a leader, all members upgraded, and cluster-level = auto";
     // Clients take `Unavailable` for a dead host. Some then stop reading from it, and others repeat the call at once.
     FROZEN = FailedPrecondition, "raftkv: the cluster is frozen for a move back to etcd, so nothing was changed; try again after the move";

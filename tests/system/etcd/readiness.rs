@@ -1,4 +1,4 @@
-//! Tests the probes and replies of a member under etcd's flags before it counts (C-177).
+//! Tests the probes and replies of a member before it counts (C-177).
 
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::os::unix::net::UnixDatagram;
@@ -7,9 +7,9 @@ use serde_json::json;
 use testkit::wait_for;
 
 use super::deployed::{Deployed, plain, request};
-use super::{Gateway, LONG, int};
+use super::{Gateway, LONG, int, start, start_node};
 use crate::harness::raw::GRPC_GREETING;
-use crate::harness::wait_until;
+use crate::harness::{Setup, wait_until};
 
 const READY_LINE: &str = "ready to serve client requests";
 /// A HEADERS frame with a whole request for `/livez`.
@@ -110,4 +110,21 @@ fn a_sole_founder_listens_for_claims_unless_it_is_on_loopback_c135() {
         assert!(deployed.page(0, "/readyz").expect("a page").starts_with("HTTP/1.1 200"));
         assert_eq!(deployed.log(0).contains("listening for 5 s"), listens, "{}", deployed.log(0));
     }
+}
+
+#[test]
+fn a_node_that_waits_for_its_replacement_leaves_grpc_clients_to_the_others_c177() {
+    let mut cluster = start("etcd-waiting-node", 3, Setup::default());
+    cluster.kill(2);
+    std::fs::remove_dir_all(cluster.data(2)).expect("it has a directory");
+    start_node(&mut cluster, 2);
+    let mut client = wait_for(LONG, "the port is open", || plain(&cluster.ports.etcd(2)).ok());
+    client.write_all(GRPC_GREETING).expect("it is connected");
+    assert!(Gateway::connect(&cluster, 2).try_call("cluster/member/list", json!({})).is_err());
+    client.set_nonblocking(true).expect("a socket");
+    assert_eq!(client.read(&mut [0; 9]).map_err(|error| error.kind()), Err(ErrorKind::WouldBlock));
+
+    cluster.retry(LONG, &["member", "replace", "2"]);
+    client.set_nonblocking(false).expect("a socket");
+    client.read_exact(&mut [0; 9]).expect("the same connection gets its settings");
 }

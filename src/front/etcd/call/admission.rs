@@ -190,7 +190,9 @@ impl Call {
             return Err(Halt::Paused);
         }
         self.stalled_since = None;
-        context.history()?;
+        context
+            .history()
+            .map_err(|off| if context.service.published().is_outsider() { Status::OUTSIDE } else { off })?;
         self.work.confirm_before_login(context)
     }
 
