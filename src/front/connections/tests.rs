@@ -36,6 +36,7 @@ impl Rig {
 
     fn with(settings: Settings, pool_bytes: usize) -> Rig {
         let (mut store, pool, published) = (Store::new(), Pool::new(pool_bytes), Arc::new(Published::new(Time(0))));
+        published.set_cluster(protocol::ClusterId(1));
         store.record();
         let front =
             Connections::new(settings, published, store.reader(), pool.buffers(), Metrics::default().recorder());

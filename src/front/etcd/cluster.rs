@@ -45,10 +45,11 @@ pub fn members(context: &mut Context<'_>, request: &[u8], work: &mut Work, reply
     // Clients switch their endpoints to this list. That of a member that still receives its data is old, and that of a
     // stopped second cluster is not the real cluster's.
     let published = context.service.published();
-    if published.is_outsider() {
+    let membership = published.listed();
+    // The members are published a moment after the cluster.
+    if published.is_outsider() || membership.voters.is_empty() {
         return Err(Status::NO_LEADER.into());
     }
-    let membership = published.listed();
     list(context, &membership, None, reply);
     Ok(())
 }

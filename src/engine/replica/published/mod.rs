@@ -715,10 +715,14 @@ impl Published {
         self.standing.store(standing as u8, Ordering::Release); // partner: `standing`
     }
 
+    pub fn set_cluster(&self, cluster: ClusterId) {
+        self.cluster.store(cluster.0, Ordering::Relaxed);
+    }
+
     /// Publishes the membership details without blocking. Returns false if a reader holds the lock; retry with the next
     /// batch.
     pub(crate) fn set_names(&self, cluster: ClusterId, names: Names) -> bool {
-        self.cluster.store(cluster.0, Ordering::Relaxed);
+        self.set_cluster(cluster);
         let mut names = Arc::new(names);
         match self.names.try_lock() {
             Ok(mut held) => std::mem::swap(&mut *held, &mut names),
