@@ -75,3 +75,19 @@ fn decode(bytes: &[u8]) -> Option<(WriteResult, Option<&[u8]>)> {
         _ => None,
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_follower_reads_each_result_as_its_leader_wrote_it_c391() {
+        let executed = Executed { outcome: Outcome::Created, revision: Index(5) };
+        let fates = [Fate::Executed(executed), Fate::Never, Fate::Forgotten, Fate::SessionExpired];
+        let of_fates = fates.map(|fate| WriteResult::Fate(fate, Index(9)));
+        for result in of_fates.into_iter().chain([WriteResult::Done(Outcome::Removed, Index(7))]) {
+            let ForwardResult::Whole(bytes) = encode(result, None) else { panic!("{result:?} is not whole") };
+            assert_eq!(decode(&bytes), Some((result, None)));
+        }
+    }
+}

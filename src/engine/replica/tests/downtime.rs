@@ -151,3 +151,19 @@ fn the_idle_time_before_a_failover_is_no_outage_c366() {
     rig.assert_uncounted();
     assert!(!rig.warnings.iter().any(|text| text.contains("outage")), "{:?}", rig.warnings);
 }
+
+#[test]
+fn a_busy_leader_logs_the_time_each_minute_so_that_no_clock_drifts_for_longer_c366() {
+    let entries_beside_writes = |counts_outages| {
+        let mut rig = Rig::with_expiring_keys(counts_outages);
+        rig.write_lasting(b"day", 86_400_000);
+        rig.wait(Span::secs(61));
+        let before = rig.replicas[0].store().applied();
+        for request in 0..20 {
+            rig.write(0, request, TIMEOUT);
+            rig.wait(Span::secs(10));
+        }
+        rig.replicas[0].store().applied().0 - before.0 - 20
+    };
+    assert_eq!([false, true].map(entries_beside_writes), [0, 3]);
+}
