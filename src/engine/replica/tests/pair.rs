@@ -376,6 +376,17 @@ fn a_demoted_member_has_the_whole_time_to_mount_its_volume_c33() {
 }
 
 #[test]
+fn both_members_are_current_and_only_one_that_is_alone_announces_that_c389() {
+    use raft::safety::pair::{is_current, time_alone_to_announce};
+    let announces = |pair: &PairRig| [0, 1].map(|node| time_alone_to_announce(pair.raft(node)).is_some());
+    let mut pair = PairRig::armed();
+    assert!(is_current(pair.raft(0)) && is_current(pair.raft(1)));
+    assert_eq!(announces(&pair), [false, false]);
+    pair.fail(0);
+    assert_eq!(announces(&pair), [false, true]);
+}
+
+#[test]
 fn the_member_with_the_higher_priority_wins_when_the_link_fails() {
     for preferred in [0, 1] {
         let mut pair = PairRig::armed();
