@@ -106,7 +106,8 @@ impl Arming {
             }
             return disarm(now, appender.raft);
         }
-        let may_arm = current.voters.len() == 2 && now >= self.arms_at;
+        // Two voters that get a witness begin an epoch in the same entry (C-387).
+        let may_arm = current.voters.len() == 2 && (now >= self.arms_at || current.pairing.witness.is_none());
         if let Some(new) = marked {
             return self.change_witness(now, new.witness.clone(), may_arm, appender);
         }

@@ -1,7 +1,7 @@
 //! The changes of the configuration that begin and end an epoch (C-385 to C-387).
 
 use protocol::NodeId;
-use protocol::configuration::Configuration;
+use protocol::configuration::{Configuration, RemovedDisk};
 
 use crate::membership::voters_changed;
 use crate::{ChangeRefused, Raft};
@@ -42,9 +42,12 @@ pub fn take_refused_change(raft: &mut Raft) -> bool {
 pub(crate) fn may_have_demoted(settled: &Configuration, later: &Configuration) -> bool {
     let before = &settled.pairing;
     let after = &later.pairing;
-    // With a witness, the promotion that ends a time alone begins the next epoch. A time alone under the same witness
-    // and in the same epoch therefore comes after `settled`, whether a ticket or a disarming has led to it.
-    let would_have_armed = before.can_arm() && before.witness == after.witness;
+    // With a witness, the promotion that ends a time alone begins the next epoch, and so does giving two voters a
+    // witness. A time alone in the same epoch therefore comes after `settled`, unless three voters have got another
+    // witness since, and one of them was removed.
+    let has_removal = |disk: &RemovedDisk| later.removed.iter().any(|other| other.incarnation == disk.incarnation);
+    let has_stayed_a_pair = before.witness == after.witness || settled.removed.iter().all(has_removal);
+    let would_have_armed = before.can_arm() && has_stayed_a_pair;
     let follows_in_epoch = after.epoch == before.epoch && (before.is_armed || would_have_armed);
     after.epoch > before.epoch || follows_in_epoch
 }
@@ -76,14 +79,17 @@ mod tests {
     }
 
     #[test]
-    fn a_disarmed_epoch_explains_a_demotion_only_under_the_same_witness_c387() {
+    fn a_disarmed_epoch_explains_a_demotion_unless_the_witness_has_come_after_it_c387() {
         let with_witness = |id| {
             let mut configuration = in_epoch(4, false);
             configuration.pairing.witness = Some(Witness { id, ..Witness::default() });
             configuration
         };
         assert!(may_have_demoted(&with_witness(1), &with_witness(1)));
-        assert!(!may_have_demoted(&with_witness(2), &with_witness(1)));
+        assert!(may_have_demoted(&with_witness(1), &with_witness(2)), "the sole voter has changed the witness");
+        let mut shrunk = with_witness(2);
+        shrunk.removed.push(RemovedDisk { node: NodeId(2), incarnation: protocol::Incarnation(7), is_final: true });
+        assert!(!may_have_demoted(&shrunk, &with_witness(1)), "three voters have got the witness");
         assert!(!may_have_demoted(&in_epoch(4, false), &with_witness(1)), "it was promoted without a witness");
     }
 }

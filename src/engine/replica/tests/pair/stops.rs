@@ -114,6 +114,14 @@ fn a_leaver_that_lacks_its_demotion_would_take_the_leaders_snapshot_c387() {
     disarmed.pairing.is_armed = false;
     pair.stop(1);
     assert!(pair.leads_alone(0) && can_follow(&disarmed, pair.raft(0).configuration()));
+    // The bucket has failed, so an operator may well set another one or remove it before the leaver returns.
+    pair.is_down = false;
+    for next in [witness(BUCKET), None] {
+        let before = pair.pairing(0).witness;
+        pair.set_witness(next).expect("node 0 leads");
+        pair.run_until("the witness has changed", |pair| pair.pairing(0).witness != before);
+        assert!(can_follow(&disarmed, pair.raft(0).configuration()));
+    }
 }
 
 #[test]
