@@ -256,7 +256,9 @@ impl World {
         let votes = |own| members.is_some_and(|members| members.names(NodeId(id), own) && members.is_voter(NodeId(id)));
         if self.has_lost_disk(id) && node.incarnation().is_some_and(votes) {
             base::mark!("simulation: a new disk votes");
-            self.nodes[id as usize].damage = Damage::default();
+            // The new disk still has only the snapshots that it has got since.
+            let Damage { is_covered_once, only_snapshot, .. } = node.damage;
+            self.nodes[id as usize].damage = Damage { is_covered_once, only_snapshot, ..Damage::default() };
         }
     }
 
