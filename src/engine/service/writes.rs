@@ -179,7 +179,9 @@ impl Service {
         self.batch.requests.push(match route {
             Route::Redirect | Route::Attempt => {
                 // The admin socket gives its rights only on its own node.
-                let may_forward = route == Route::Attempt && user != UserId::LOCAL;
+                // A node that has not applied its log may not know the users, and would forward as `default`.
+                let knows_users = self.published.replayed_at().is_some();
+                let may_forward = route == Route::Attempt && user != UserId::LOCAL && knows_users;
                 Request::Propose {
                     reply_to,
                     body,
