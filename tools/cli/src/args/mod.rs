@@ -540,7 +540,7 @@ pub struct ImportArgs {
     /// What to do with keys that have a lease, such as locks; without this option they are refused
     #[arg(long, value_name = "ACTION")]
     pub leased: Option<Leased>,
-    /// Read the rows that `raftkv scan` prints; they have no TTLs or leases, so new keys never expire
+    /// Read the rows that `raftkv scan` prints; they have no TTLs or leases, so these keys never expire
     #[arg(long, conflicts_with = "leased")]
     pub scan_rows: bool,
 }
