@@ -60,6 +60,13 @@ impl Rig {
     }
 
     fn submit(&mut self, command: Command<'_>) -> ReplyTo {
+        let Some(Request::Propose { reply_to, .. }) = self.submit_by(Route::Redirect, command) else {
+            panic!("a write is proposed")
+        };
+        reply_to
+    }
+
+    fn submit_by(&mut self, route: Route, command: Command<'_>) -> Option<Request> {
         let mut body = Vec::new();
         command.encode(&mut body);
         let write = Write {
@@ -67,12 +74,11 @@ impl Rig {
             checksum: Entry::checksum(&body),
             session: SessionId(0),
             sequence: Sequence(0),
-            route: Route::Redirect,
+            route,
         };
         let call = Call::new(RequestId(1), Time(1));
         self.service.submit(&mut self.connection, call, &command, write, &mut self.reader).expect("a valid write");
-        let Some(Request::Propose { reply_to, .. }) = self.last_request() else { panic!("a write is proposed") };
-        reply_to
+        self.last_request()
     }
 
     fn last_request(&mut self) -> Option<Request> {

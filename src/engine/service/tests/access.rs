@@ -83,6 +83,14 @@ fn after_a_start_no_view_shows_what_the_log_forbids_c59() {
 }
 
 #[test]
+fn no_write_is_forwarded_before_the_node_has_applied_its_log_c391() {
+    let (mut rig, put) = (Rig::new(), Command::Put { key: b"a", value: b"new" });
+    assert!(matches!(rig.submit_by(Route::Attempt, put), Some(Request::Propose { may_forward: false, .. })));
+    rig.service.published.set_replayed_at(Index(3));
+    assert!(matches!(rig.submit_by(Route::Attempt, put), Some(Request::Propose { may_forward: true, .. })));
+}
+
+#[test]
 fn an_action_is_audited_even_if_its_client_has_gone_c64() {
     let mut rig = Rig::new();
     let reply_to = rig.submit(Command::ChangeUsers(UserChange { name: "app", action: UserAction::Add(None) }));
