@@ -30,8 +30,6 @@ pub struct Wanted {
     hello: Hello,
     /// The offered snapshot. Its hash is known only after the sender has described the file.
     offer: Offer,
-    /// The memory limit in bytes. A snapshot that would need more is stored but not loaded.
-    memory_max: u64,
     /// The configuration from which the snapshot's must have come.
     settled: Arc<Configuration>,
 }
@@ -42,6 +40,8 @@ pub struct SnapshotFetcher {
     chunk_bytes: usize,
     active: Option<Active>,
     is_sender_deposed: bool,
+    /// The memory beside the node's state at the last review. A snapshot that needs more is stored but not loaded.
+    memory_max: u64,
     /// Frames for the connection, in order.
     output: Vec<u8>,
 }
@@ -73,21 +73,15 @@ enum Step {
 impl Wanted {
     /// Converts the replica's request. `hello` is the HELLO that the replica sends to peers.
     pub fn new(wanted: &FetchSnapshot, hello: Hello) -> Wanted {
-        let FetchSnapshot { from, last, chain, bytes, memory_max, .. } = *wanted;
+        let FetchSnapshot { from, last, chain, bytes, .. } = *wanted;
         let offer = Offer { last, chain, bytes, hash: None };
-        Wanted {
-            from,
-            hello: Hello { purpose: Purpose::Snapshot, ..hello },
-            offer,
-            memory_max,
-            settled: wanted.settled.clone(),
-        }
+        Wanted { from, hello: Hello { purpose: Purpose::Snapshot, ..hello }, offer, settled: wanted.settled.clone() }
     }
 }
 
 impl SnapshotFetcher {
     pub(super) fn new(chunk_bytes: usize) -> SnapshotFetcher {
-        SnapshotFetcher { chunk_bytes, active: None, is_sender_deposed: false, output: Vec::new() }
+        SnapshotFetcher { chunk_bytes, active: None, is_sender_deposed: false, memory_max: 0, output: Vec::new() }
     }
 
     /// Starts a fetch, abandoning any fetch in progress. The caller connects, and then calls [`SnapshotFetcher::connected`].
@@ -99,8 +93,13 @@ impl SnapshotFetcher {
     }
 
     /// Adapts the fetch to the replica's published state. Call this in each iteration.
-    pub fn review(&mut self, now: Time, applied: Index, leader: Option<NodeId>, shared: &mut Shared) {
-        let Some(Active { wanted, deadline, .. }) = &mut self.active else { return };
+    pub fn review(&mut self, now: Time, applied: Index, leader: Option<NodeId>, memory_max: u64, shared: &mut Shared) {
+        self.memory_max = memory_max;
+        let Some(Active { wanted, deadline, stage }) = &mut self.active else { return };
+        // The node's own state may grow during a fetch, as in the replay after a start (C-95).
+        if let Step::Resuming(receiving, _) | Step::Pulling(receiving, _) = stage {
+            receiving.limit_loading(memory_max);
+        }
         if applied >= wanted.offer.last.index {
             // The node takes no snapshot during a fetch, so its log would grow until the file is complete (C-41b).
             info!("{wanted} is no longer needed, because its entries have arrived");
@@ -218,7 +217,7 @@ impl SnapshotFetcher {
                 wanted.offer = Offer { bytes: chunk.total, hash: Some(chunk.hash), ..wanted.offer };
                 let receiving =
                     SnapshotReceiver::begin_or_resume(&shared.snapshots, wanted.hello.cluster, wanted.offer);
-                Ok(Step::Resuming(receiving.map_err(text)?.loading_within(wanted.memory_max), now))
+                Ok(Step::Resuming(receiving.map_err(text)?.loading_within(self.memory_max), now))
             }
             Step::Resuming(..) | Step::Pulling(..) if wanted.chunk(frame)?.bytes.is_empty() => Ok(stage),
             Step::Pulling(mut receiving, asked) => {

@@ -60,6 +60,10 @@ impl Loading {
     fn add(&mut self, piece: Piece<'_>) {
         let Some(state) = &mut self.state else { return };
         state.add(piece, self.bytes_max);
+        self.drop_if_too_large();
+    }
+
+    fn drop_if_too_large(&mut self) {
         self.state.take_if(|state| state.keys() > self.keys_max || state.bytes() > self.bytes_max);
     }
 }
@@ -106,13 +110,18 @@ impl SnapshotReceiver {
     }
 
     /// Also loads the snapshot's state as it arrives, unless that seems to need more than `memory_max` bytes. Call this before the first step.
-    pub fn loading_within(self, memory_max: u64) -> Self {
-        let within = |spare: u64| Loading {
-            state: Some(Box::default()),
-            keys_max: spare / KEY_OVERHEAD_BYTES,
-            bytes_max: memory_max,
-        };
-        Self { loading: memory_max.checked_sub(self.offer.bytes).map(within).unwrap_or_default(), ..self }
+    pub fn loading_within(mut self, memory_max: u64) -> Self {
+        self.loading.state = Some(Box::default());
+        self.limit_loading(memory_max);
+        self
+    }
+
+    /// Changes that limit. A state that no longer fits is freed, and the rest of the file is only stored.
+    pub fn limit_loading(&mut self, memory_max: u64) {
+        let state = self.loading.state.take();
+        let within = |spare: u64| Loading { state, keys_max: spare / KEY_OVERHEAD_BYTES, bytes_max: memory_max };
+        self.loading = memory_max.checked_sub(self.offer.bytes).map(within).unwrap_or_default();
+        self.loading.drop_if_too_large();
     }
 
     /// Verifies one block of the partial file. Once all of it is verified, returns the offset at which the transfer resumes.

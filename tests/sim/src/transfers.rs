@@ -125,7 +125,7 @@ impl Bulk {
             }
         }
         let SnapshotWorker { fetcher, shared, .. } = &mut self.worker;
-        fetcher.review(now, published.applied(), published.leader(), shared);
+        fetcher.review(now, published.applied(), published.leader(), published.for_another_state(), shared);
         if let Some((_, arrived)) = &mut self.fetching {
             for bytes in arrived.drain(..) {
                 let (mut rest, bytes_max) = (&bytes[..], FRAME_BYTES_MAX);

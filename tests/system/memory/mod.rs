@@ -104,13 +104,36 @@ fn stays_within(mib: u64, value_bytes: usize) {
     }
     start_within(&mut cluster, away, raftkv(), mib);
     fill(&cluster);
+    assert_reloads(&mut cluster, away);
+}
+
+/// Checks that the follower catches up by a snapshot that does not fit beside its state.
+fn assert_reloads(cluster: &mut Cluster, follower: usize) {
     wait_for(LONG, "the follower catches up", || {
-        assert!((0..3).all(|node| cluster.is_running(node)), "a node has ended within {mib} MiB");
+        assert!((0..3).all(|node| cluster.is_running(node)), "a node has ended: {}", cluster.log(follower));
         let applied: Vec<_> = cluster.status().iter().map(|node| node["applied_index"].as_u64()).collect();
         (applied[0].is_some() && applied == [applied[0]; 3]).then_some(())
     });
-    let log = cluster.log(away);
+    let log = cluster.log(follower);
     assert!(log.contains("does not fit"), "the snapshot was to be too large beside the state: {log}");
+}
+
+#[test]
+#[ignore = "it writes gigabytes: `.ci/release memory-limits` runs it"]
+fn a_node_that_replays_its_log_during_a_fetch_stays_within_512_mib_c95() {
+    let mut cluster = Cluster::start_with("memory-replay", 3, Setup::with_flags(&crate::snapshots::BY_HAND));
+    let leader = cluster.wait_for_leader();
+    let away = (leader + 1) % 3;
+    assert!(Group { name: 0, numbers: 0..175_000 }.write(&cluster, 2_000, Ttl::Forever));
+    cluster.wait_caught_up();
+    cluster.kill(away);
+    let needed = segments(&cluster, leader).pop();
+    while segments(&cluster, leader).first() <= needed.as_ref() {
+        assert!(Group { name: 0, numbers: 0..10_000 }.write(&cluster, 2_000, Ttl::Forever));
+        take_snapshot(&cluster, leader);
+    }
+    start_within(&mut cluster, away, raftkv(), 512);
+    assert_reloads(&mut cluster, away);
 }
 
 #[test]

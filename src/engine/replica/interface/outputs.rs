@@ -40,9 +40,6 @@ pub struct FetchSnapshot {
     pub chain: Chain,
     /// The file size in bytes.
     pub bytes: u64,
-    /// The bytes of memory that the fetched state may use beside the current one. A larger snapshot is only stored
-    /// ([`Input::SnapshotStored`]).
-    pub memory_max: u64,
     /// A configuration that precedes the snapshot in every rightful leader's history (C-38).
     pub settled: Arc<Configuration>,
 }

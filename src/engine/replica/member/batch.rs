@@ -198,7 +198,7 @@ impl Member {
         effects.messages.extend(ready.messages.drain(..).map(PeerMessage::Envelope));
         effects.read_log.append(&mut ready.read_log);
         if let Some(wanted) = ready.fetch_snapshot.take() {
-            self.snapshots.fetch(now, wanted, effects, raft, &local.formation, &local.memory);
+            self.snapshots.fetch(now, wanted, effects, raft, &local.formation);
         }
         if let Some(stop) = ready.stop.take() {
             effects.stop = Some(Stop { exit_code: exit::IMPOSSIBLE, text: stop.to_string(), mark });

@@ -28,6 +28,7 @@ impl Member {
             lacking_commit: raft.lacking_commit(),
             has_fallen_behind: disks.has_fallen_behind(now),
             needs_snapshot: raft.needs_snapshot(),
+            for_another_state: memory.plan().for_another_state,
             is_second_cluster: formation.is_second_cluster(),
             awaits_vote: awaits_vote(raft, settings),
             replayed_at: self.replay.advance(raft, store.applied()),

@@ -172,6 +172,8 @@ numbers! {
     is_second_cluster: bool,
     /// Whether the leader has compacted entries that this node lacks, so that it must fetch a snapshot.
     needs_snapshot: bool,
+    /// The bytes of memory that a fetched state may use beside the current one.
+    for_another_state: u64,
     /// The applied index from which on the state is at least as new as any that the node has shown before its start.
     replayed_at: Option<Index>,
     /// The index and the term of the last entry in the log.

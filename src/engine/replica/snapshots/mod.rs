@@ -436,10 +436,8 @@ impl Snapshots {
         effects: &mut Effects,
         raft: &mut Raft,
         formation: &Formation,
-        memory: &Memory,
     ) {
         let raft::FetchSnapshot { from, offer } = wanted;
-        let memory_max = memory.plan().for_another_state;
         let protocol::message::SnapshotOffer { last, chain, bytes } = offer;
         // Entries that have arrived since the offer may have made the snapshot useless.
         let is_ahead = last.index > rollbacks::settled_index(raft);
@@ -451,7 +449,7 @@ impl Snapshots {
         };
         self.is_fetching = true;
         let settled = rollbacks::settled_configuration(raft).clone();
-        effects.fetch_snapshot = Some(FetchSnapshot { from, address, last, chain, bytes, memory_max, settled });
+        effects.fetch_snapshot = Some(FetchSnapshot { from, address, last, chain, bytes, settled });
     }
 
     pub fn fetch_overtaken(&mut self, now: Time, raft: &mut Raft) {

@@ -308,7 +308,14 @@ impl BulkWorker {
     fn turn(&mut self, now: Time) -> Time {
         let Self { snapshots, space_monitor, serving, fetching, process, reader, .. } = self;
         snapshots.shared.pace.observe(now, || log_totals(&process.metrics));
-        snapshots.fetcher.review(now, process.published.applied(), process.published.leader(), &mut snapshots.shared);
+        let published = &process.published;
+        snapshots.fetcher.review(
+            now,
+            published.applied(),
+            published.leader(),
+            published.for_another_state(),
+            &mut snapshots.shared,
+        );
         let turns = [
             space_monitor.turn(now, snapshots),
             serving.read_part(now, reader, snapshots),

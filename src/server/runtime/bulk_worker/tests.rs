@@ -128,15 +128,7 @@ impl Rig {
     fn offer(&self) -> FetchSnapshot {
         let newest = self.newest();
         let (last, chain) = (newest.position.id, newest.position.chain);
-        FetchSnapshot {
-            from: FROM,
-            address: String::new(),
-            last,
-            chain,
-            bytes: newest.bytes,
-            memory_max: u64::MAX,
-            settled: Arc::default(),
-        }
+        FetchSnapshot { from: FROM, address: String::new(), last, chain, bytes: newest.bytes, settled: Arc::default() }
     }
 
     /// Returns the sender's newest snapshot.
@@ -146,6 +138,11 @@ impl Rig {
 
     /// Fetches over one connection and returns the result. Stops early and returns `None` once `bytes_max` bytes have arrived.
     fn fetch(&mut self, offer: &FetchSnapshot, bytes_max: u64) -> Option<Fetched> {
+        self.fetch_within(offer, bytes_max, |_| u64::MAX)
+    }
+
+    /// `memory_max` gives the memory for the state, by the bytes that have arrived.
+    fn fetch_within(&mut self, offer: &FetchSnapshot, bytes_max: u64, memory_max: fn(u64) -> u64) -> Option<Fetched> {
         let mut events = Events::with_capacity(8);
         let address = self.listener.local_addr().expect("bound");
         let wanted = Wanted::new(offer, hello(NodeId(1)));
@@ -170,13 +167,17 @@ impl Rig {
                     self.fetching.ready(event);
                 }
             }
+            let memory_max = memory_max(self.metrics.total(Counter::SnapshotBytesReceived) - before);
+            self.receiver.fetcher.review(now, Index(0), Some(FROM), memory_max, &mut self.receiver.shared);
             self.fetching.turn(now, &mut self.receiver);
             self.receiver.step(now);
             self.serving.turn(now, &mut self.sender);
             self.sender.step(now);
             for input in self.receiver.shared.inputs.drain(..) {
-                if let Input::SnapshotFetched(result) = input {
-                    return Some(result);
+                match input {
+                    Input::SnapshotFetched(result) => return Some(result),
+                    Input::SnapshotStored => return Some(Err("it is only stored".to_owned())),
+                    _ => {}
                 }
             }
         }
@@ -247,9 +248,9 @@ fn a_fetch_ends_once_its_entries_are_applied_c41b() {
     let offer = rig.offer();
     assert!(rig.fetch(&offer, 1).is_none(), "it has only begun");
     let SnapshotWorker { fetcher, shared, .. } = &mut rig.receiver;
-    fetcher.review(system::now(), offer.last.index.previous(), Some(FROM), shared);
+    fetcher.review(system::now(), offer.last.index.previous(), Some(FROM), u64::MAX, shared);
     assert!(fetcher.needs_connection() && shared.inputs.is_empty());
-    fetcher.review(system::now(), offer.last.index, Some(FROM), shared);
+    fetcher.review(system::now(), offer.last.index, Some(FROM), u64::MAX, shared);
     assert!(!fetcher.needs_connection() && matches!(shared.inputs[..], [Input::FetchOvertaken]));
 }
 
@@ -262,6 +263,14 @@ fn a_snapshot_arrives_whole_and_becomes_the_same_state() {
     assert!(state(&Store::restore(*restored)) == state(&rig.store));
     assert_eq!(rig.metrics.total(Counter::SnapshotBytesReceived), bytes);
     assert_eq!(rig.kept(), 0);
+}
+
+#[test]
+fn a_snapshot_is_only_stored_if_the_nodes_own_state_takes_its_memory_meanwhile_c95() {
+    let mut rig = Rig::new();
+    let fetched = rig.fetch_within(&rig.offer(), u64::MAX, |arrived| if arrived == 0 { u64::MAX } else { 0 });
+    assert_eq!(fetched.expect("it ends").err().as_deref(), Some("it is only stored"));
+    assert_eq!(rig.receiver.shared.snapshots.newest(), Some(rig.newest()));
 }
 
 /// The node has a snapshot of its whole state now, so it does not retry its own.
