@@ -56,10 +56,10 @@ pub fn members(context: &mut Context<'_>, request: &[u8], work: &mut Work, reply
 
 pub fn add(context: &mut Context<'_>, request: &[u8], work: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
     let request = MemberAddRequest::decode(request)?;
-    let peer_urls = urls(request.peer_urls.iter())?;
     let is_learner = request.is_learner;
-    let Called { node, membership } =
-        call(context, work, MemberCall::Add { peer_urls: peer_urls.clone(), is_learner })?;
+    let wanted = || Ok(MemberCall::Add { peer_urls: urls(request.peer_urls.iter())?, is_learner });
+    let Called { node, membership } = call(context, work, wanted)?;
+    let peer_urls = urls(request.peer_urls.iter())?;
     // The member may have started or left by now, but deployers look for it in the reply as they have added it.
     let added = || describe(node, &Description { peer_urls: peer_urls.clone(), ..Description::default() }, is_learner);
     let mut response = MemberAddResponse::write(&mut reply.bytes).header(&context.header()).member(&added());
@@ -72,21 +72,22 @@ pub fn add(context: &mut Context<'_>, request: &[u8], work: &mut Work, reply: &m
 
 pub fn remove(context: &mut Context<'_>, request: &[u8], work: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
     let node = named(MemberId::decode(request)?.id);
-    let membership = call(context, work, MemberCall::Remove(node))?.membership;
+    let membership = call(context, work, || Ok(MemberCall::Remove(node)))?.membership;
     list(context, &membership, Some(node), reply);
     Ok(())
 }
 
 pub fn update(context: &mut Context<'_>, request: &[u8], work: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
     let request = MemberUpdateRequest::decode(request)?;
-    let membership =
-        call(context, work, MemberCall::Update(named(request.id), urls(request.peer_urls.iter())?))?.membership;
+    let wanted = || Ok(MemberCall::Update(named(request.id), urls(request.peer_urls.iter())?));
+    let membership = call(context, work, wanted)?.membership;
     list(context, &membership, None, reply);
     Ok(())
 }
 
 pub fn promote(context: &mut Context<'_>, request: &[u8], work: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
-    let membership = call(context, work, MemberCall::Promote(named(MemberId::decode(request)?.id)))?.membership;
+    let node = named(MemberId::decode(request)?.id);
+    let membership = call(context, work, || Ok(MemberCall::Promote(node)))?.membership;
     list(context, &membership, None, reply);
     Ok(())
 }
@@ -132,12 +133,17 @@ pub fn check_has_id(context: &Context<'_>) -> Result<(), Status> {
 }
 
 /// Has the leader make a change. The read permit ensures that the caller's permission is checked against current users.
-fn call(context: &mut Context<'_>, work: &mut Work, wanted: MemberCall) -> Result<Called, Halt> {
+/// A call without a credit runs again in every iteration, so `wanted` parses its URLs only once it has one.
+fn call(
+    context: &mut Context<'_>,
+    work: &mut Work,
+    wanted: impl FnOnce() -> Result<MemberCall, Status>,
+) -> Result<Called, Halt> {
     work.confirm(context)?;
     let start = || {
         context.check_credit()?;
         let call = context.call(0);
-        Ok(context.service.call_members(context.connection, call, wanted)?)
+        Ok(context.service.call_members(context.connection, call, wanted()?)?)
     };
     match work.operation.result(start)? {
         Operation::MembersChanged(result) => Ok(result.map_err(status)?),

@@ -22,7 +22,7 @@ use protocol::watch::Watch;
 use support::cluster::{MemoryCluster, Socket};
 use support::grpc::{self, Message};
 
-use super::counting::live_bytes;
+use super::counting::{allocated, live_bytes};
 
 mod eviction;
 mod leases;
@@ -394,6 +394,29 @@ fn postponed_reads_are_charged_and_hold_no_credits_c26() {
     node.check_charged("postponed reads", KEPT_BYTES);
     node.check_steady();
     node.finish(&sockets);
+}
+
+/// A paused call runs again in every iteration. Parsing its URLs each time would hold up all other clients.
+#[test]
+fn member_calls_that_wait_for_a_credit_are_not_parsed_meanwhile_c26() {
+    const CALLS: u32 = 200;
+    const URLS: u32 = 40;
+    for (path, field) in [("/etcdserverpb.Cluster/MemberAdd", 1), ("/etcdserverpb.Cluster/MemberUpdate", 2)] {
+        let mut node = Node::new();
+        let request = (0..URLS).fold(Message::default(), |request, _| request.with_bytes(field, "http://a:1"));
+        let calls = Vec::from_iter((0..CALLS).flat_map(|call| grpc::call(2 * call + 1, path, &request)));
+        let service = node.cluster.nodes[0].front.service_mut();
+        service.withdraw_credits(service.credits() - 1);
+        let socket = connect(&mut node.cluster, Protocol::Etcd);
+        let allocations = allocated(|| {
+            node.cluster.send(socket, &calls);
+            node.cluster.pass(Span::secs(1));
+        });
+        let answers = node.cluster.receive(socket).windows(11).filter(|bytes| bytes == b"grpc-status").count();
+        assert_eq!(answers, CALLS as usize, "{path}");
+        let per_url = allocations / u64::from(CALLS * URLS);
+        assert!(per_url < 50, "{path}: {per_url} allocations for each URL");
+    }
 }
 
 #[test]
