@@ -89,8 +89,11 @@ fn run(load: &Load, target: &Target, start: Instant) -> Measured {
     load.drive(target, generator, start, end, &AtomicU64::new(0)).expect("it can wait for sockets")
 }
 
+/// Sends 1,000 requests, however long that takes.
 fn run_closed(connections: u32, depth: u32, addresses: &[SocketAddr]) -> Measured {
-    run(&closed_loop(connections, depth), &target(addresses, LONG), Instant::now())
+    let (generator, target) = (Generator::fill(0..1000, 1.into()), target(addresses, LONG));
+    let run = closed_loop(connections, depth).drive(&target, generator, Instant::now(), None, &AtomicU64::new(0));
+    run.expect("it can wait for sockets")
 }
 
 /// Runs an open loop against a server that reads nothing until `stall` after the start of the measurement. The warm-up
@@ -120,7 +123,7 @@ fn a_closed_loop_keeps_its_depth_in_flight_on_every_connection() {
         }
     });
     let measured = run_closed(3, 7, &[address]);
-    assert!(measured.completed() > 100 && measured.failures() == 0, "{measured:?}");
+    assert!(measured.completed() == 1000 && measured.failures() == 0, "{measured:?}");
     assert_eq!((most.load(Ordering::Relaxed), connections.load(Ordering::Relaxed)), (7, 3));
 }
 
@@ -176,7 +179,7 @@ fn a_closed_connection_fails_its_requests_and_tries_the_next_server() {
     let closes = server(|mut stream| drop(stream.read(&mut [0; 4])));
     let measured = run_closed(1, 3, &[closes, address]);
     assert_eq!(measured.failures(), 3, "{:?}", measured.failed);
-    assert!(measured.completed() > 10);
+    assert_eq!(measured.completed(), 997);
 }
 
 #[test]
@@ -191,7 +194,7 @@ fn a_redirect_is_followed() {
     });
     let measured = run_closed(1, 1, &[follower]);
     assert_eq!(measured.failed.keys().collect::<Vec<_>>(), ["elsewhere"]);
-    assert!(measured.failures() == 1 && measured.completed() > 10, "{measured:?}");
+    assert!(measured.failures() == 1 && measured.completed() == 999, "{measured:?}");
 }
 
 #[test]
