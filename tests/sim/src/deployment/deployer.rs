@@ -349,6 +349,7 @@ impl World {
             Some(Step::RollBack(host, copy)) => {
                 self.restart(host);
                 self.nodes[host as usize].disk = copy;
+                self.update_obsolete_flags(host);
                 self.nodes[host as usize].history.rolled_back = self.former(host).map(|(_, incarnation)| incarnation);
                 self.deployer.faults_until = self.queue.now() + Span::secs(self.random.pick(&[1, 5]));
                 let wanted = &self.deployer.wanted;
@@ -490,6 +491,18 @@ impl World {
             _ => flags.initial_cluster = vec![peer_address(host)],
         }
         self.nodes[host as usize].flags = Some(flags);
+    }
+
+    /// Gives the present members to a node that will be emptied, and whose flags would have it join none of them (C-138).
+    pub(super) fn update_obsolete_flags(&mut self, host: u32) {
+        let present = self.flags(host).initial_cluster;
+        let Some(Flags { own, initial_cluster, is_existing, .. }) = &mut self.nodes[host as usize].flags else {
+            return;
+        };
+        let others = Vec::from_iter(initial_cluster.iter().filter(|address| *address != own));
+        if (*is_existing || !others.is_empty()) && !others.iter().any(|address| present.contains(address)) {
+            *initial_cluster = present;
+        }
     }
 
     /// Stops the host's program until it is installed again. Returns its flags.

@@ -74,6 +74,7 @@ impl World {
         (_, _, node.disk) = self.deployer.live_copies.copy.take()?;
         node.history.rolled_back = Some(disk);
         self.deployer.live_copies.reverted.push(disk);
+        self.update_obsolete_flags(host);
         // Alone, the copy gets a longer log, later terms and snapshots.
         let alone_for = Span::secs(self.random.pick(&[0, 4, 25]));
         self.cut_off(&[host], alone_for);
