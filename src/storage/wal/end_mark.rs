@@ -183,9 +183,8 @@ impl EndMark {
 
     /// Writes the mark over its file without a sync, so that it outlasts at least the process. The next
     /// [`EndMark::write`] reports any error.
-    pub(super) fn overwrite(&self, disk: &Disk, dir: &Path, owner: Owner) {
-        let path = dir.join(NAME);
-        let Some(file) = disk.open(&path).ok().filter(|file| disk.is_only_name(&path, file)) else { return };
+    pub(super) fn overwrite(&self, disk: &Disk, path: &Path, owner: Owner) {
+        let Some(file) = disk.open(path).ok().filter(|file| disk.is_only_name(path, file)) else { return };
         let _ = file.id().and_then(|id| file.write_at(0, &self.encode(owner, id)));
     }
 
@@ -222,7 +221,7 @@ impl EndMark {
     }
 
     /// Fills a whole page, so that the write need not read a bad sector first.
-    fn encode(&self, owner: Owner, file: FileId) -> Vec<u8> {
+    fn encode(&self, owner: Owner, file: FileId) -> [u8; PAGE_BYTES as usize] {
         let led = match self.occasion {
             Occasion::Stop { led: Some(term) } => term.0,
             Occasion::Stop { led: None } | Occasion::Running => 0,
@@ -238,16 +237,14 @@ impl EndMark {
             self.chain.0,
             led,
         ];
-        let mut page = Vec::with_capacity(PAGE_BYTES as usize);
-        append_with_checksum(&mut page, &words);
+        let mut page = [0; _];
+        put_last_words(&mut page[..FILE_ID_AT], &words);
         if self.occasion == Occasion::Running {
-            append_with_checksum(&mut page, &[file.inode, file.born_ns]);
+            put_last_words(&mut page[..COMMIT_AT], &[file.inode, file.born_ns]);
         }
-        page.resize(COMMIT_AT, 0);
         let Commit { entry, term_start, is_refusing } = self.commit;
         let words = [entry.term.0, entry.index.0, self.term.0, is_refusing.into(), term_start.unwrap_or_default().0];
-        append_with_checksum(&mut page, &words);
-        page.resize(PAGE_BYTES as usize, 0);
+        put_last_words(&mut page[..BYTES], &words);
         page
     }
 
@@ -274,11 +271,12 @@ impl EndMark {
     }
 }
 
-/// Appends `words`, and then a checksum of all bytes so far.
-fn append_with_checksum(bytes: &mut Vec<u8>, words: &[u64]) {
-    bytes.extend(words.iter().flat_map(|word| word.to_le_bytes()));
-    let checksum = u64::from(crc32c::crc32c(bytes));
-    bytes.extend(checksum.to_le_bytes());
+/// Ends `bytes` with `words`, and then a checksum of all bytes before it.
+fn put_last_words(bytes: &mut [u8], words: &[u64]) {
+    let (covered, checksum) = bytes.split_at_mut(bytes.len() - CHECKSUM_BYTES);
+    let words_at = covered.len() - size_of_val(words);
+    LittleEndian::write_u64_into(words, &mut covered[words_at..]);
+    LittleEndian::write_u64(checksum, crc32c::crc32c(covered).into());
 }
 
 /// The words before the checksum with which `bytes` end, if that is right.

@@ -11,7 +11,7 @@ use std::path::Path;
 use base::disk::Disk;
 use protocol::EntryId;
 
-use super::end_mark::{self, EndEvidence, EndMark, Occasion};
+use super::end_mark::{EndEvidence, EndMark, Occasion};
 use super::record::Owner;
 use super::{Wal, WalError};
 use crate::losses::{self, Cause};
@@ -82,10 +82,10 @@ impl Wal {
 
     /// Durably renames the end mark. That needs no space, and a crash leaves the mark under one of its two names.
     fn keep_mark(&self) -> Result<(), WalError> {
-        let path = self.dir.join(end_mark::NAME);
+        let path = &self.mark_path;
         // The tool that has copied the file need not have synced it.
-        self.disk.open_to_read(&path).and_then(|file| file.sync()).map_err(WalError::sync(&path))?;
-        self.disk.rename(&path, &self.dir.join(KEPT_MARK)).map_err(WalError::io("rename", &path))?;
+        self.disk.open_to_read(path).and_then(|file| file.sync()).map_err(WalError::sync(path))?;
+        self.disk.rename(path, &self.dir.join(KEPT_MARK)).map_err(WalError::io("rename", path))?;
         self.disk.sync_dir(&self.dir).map_err(WalError::sync(&self.dir))
     }
 

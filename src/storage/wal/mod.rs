@@ -175,6 +175,8 @@ pub struct Directory {
 pub struct Wal {
     disk: Disk,
     dir: PathBuf,
+    /// The end mark's file, whose updates allocate nothing.
+    mark_path: PathBuf,
     meta: MetaFiles,
     /// `None` until the cluster is formed, because no segment exists before then.
     writer: Option<Writer>,
@@ -289,6 +291,7 @@ impl Wal {
         let preparer = Preparer::new(&disk, dir.clone(), &options, salts);
         let mut wal = Wal {
             disk,
+            mark_path: dir.join(end_mark::NAME),
             dir,
             meta,
             writer: None,
@@ -429,7 +432,7 @@ impl Wal {
         if mark.commit != self.commit && !self.poisoned {
             mark.commit = self.commit;
             mark.term = meta.hard_state.term;
-            mark.overwrite(&self.disk, &self.dir, owner);
+            mark.overwrite(&self.disk, &self.mark_path, owner);
         }
     }
 

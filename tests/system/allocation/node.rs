@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use base::limits::RAFT_TAIL_BYTES_MAX;
 use client::internal::{Completion, Submission, Token};
 use client::{Client, Pipeline, Settings};
-use engine::limits::{SLOW_BURST_PER_CONNECTION, SLOW_INTERVAL_PER_CONNECTION_MS, WAL_COMMIT_MARK_MS};
+use engine::limits::{SLOW_BURST_PER_CONNECTION, SLOW_INTERVAL_PER_CONNECTION_MS};
 use protocol::command::Command;
 use protocol::reply::NodeStatus;
 use protocol::request::Request;
@@ -38,8 +38,6 @@ const RARE: u64 = 300;
 /// The raft thread's allocations that follow the clock instead of the load. It reviews the members ten times a second,
 /// with one vector, and regrows the buffers of its peer connections after it has freed them.
 const PERIODIC_CALLS_PER_SECOND: u64 = 60;
-/// The end mark follows the clock too. Each update of its commit allocates a page and a path, which grows once.
-const END_MARK_CALLS_PER_SECOND: u64 = 3 * 1_000 / WAL_COMMIT_MARK_MS;
 /// Log bytes per allocation. The log records one position per 4 KiB, and allocates a chunk for every 512 positions. Creating a segment
 /// also allocates.
 const MARKED_BYTES: u64 = 512 * 4096;
@@ -130,11 +128,10 @@ impl Seen {
         let records_each = SLOW_BURST_PER_CONNECTION + took.as_millis() as u64 / SLOW_INTERVAL_PER_CONNECTION_MS;
         let slow_records = self.slow_requests.min(CONNECTIONS as u64 * records_each);
         let segments = self.appended / SEGMENT_BYTES + 1;
-        let of_end_mark = END_MARK_CALLS_PER_SECOND * took.as_secs();
         let most = [
             ("io", SLOW_RECORD_CALLS * slow_records + RARE),
             ("raft", PERIODIC_CALLS_PER_SECOND * took.as_secs() + RARE),
-            ("wal", self.appended / MARKED_BYTES + SEGMENT_CALLS * segments + of_end_mark + RARE),
+            ("wal", self.appended / MARKED_BYTES + SEGMENT_CALLS * segments + RARE),
         ];
         for ((thread, most), calls) in most.into_iter().zip(&self.calls) {
             assert!(calls.taken <= most, "{name}: node {node}'s {thread}: {calls:?}, at most {most} are expected");
