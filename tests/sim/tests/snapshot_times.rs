@@ -17,7 +17,7 @@ fn steady_writes(seed: u64, nodes: u32) -> Profile {
         slow_nodes: 0,
         turmoil: Span::secs(600),
         clients: 4,
-        keys: 64,
+        keys: 60,
         think: Span::micros(1_250),
         value_bytes: 1_000,
         increments: false,
