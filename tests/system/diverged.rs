@@ -92,7 +92,11 @@ fn sabotage_a_write_that_is_counted_twice_is_found() {
     let bug = Bug::WriteCountedTwice;
     let setup = crate::harness::Setup { env: vec![(VARIABLE.to_owned(), bug.name().to_owned())], ..Default::default() };
     let mut cluster = Cluster::start_with("counted-twice", 3, setup);
-    import(&cluster, 0..300);
+    // It needs commands for single keys, and an import sends transactions.
+    let mut client = cluster.client(LONG);
+    for number in 0..300_u32 {
+        client.update(&number.to_be_bytes(), b"value").expect("it is written");
+    }
     assert_verify_names_node_1(&cluster);
     import(&cluster, 300..5_000);
     assert_eq!(cluster.wait_exit(1, LONG), Some(70));
