@@ -170,7 +170,7 @@ use membership::{Configurations, Pace};
 use random::Random;
 use read_lease::ReadLease;
 use rounds::{Forwarded, LogClock, Reads};
-use safety::digests::{Comparison, Digests};
+use safety::digests::{Comparison, Digests, Exchange};
 use safety::pair::{self, PairState};
 use safety::rollbacks::{self, RefusedLeaders};
 use safety::short_copy::{self, ShortCopy};
@@ -302,10 +302,7 @@ pub struct Follower {
     reported_matched: Index,
     /// The next reply is sent even if it has no news.
     repeats_reply: bool,
-    /// The index for which the leader requests a state digest, or 0 for none.
-    asked: Index,
-    /// The last reply carried a digest, and therefore did not report this node's capacity.
-    reported_digest: bool,
+    exchange: Exchange,
     /// The leader has sent TIMEOUT_NOW, and no AppendEntries since.
     has_timeout_now: bool,
     forwarded: Forwarded,

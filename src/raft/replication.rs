@@ -395,12 +395,14 @@ impl Raft {
         if !is_accepted {
             return;
         }
-        digests::receive(self, append);
         if !append.heartbeat {
             match self.accept(now, append) {
                 Accepted::Matched(index) => {
                     self.note_matched(index);
-                    rollbacks::end_refusal_if_shared(self, append);
+                    if rollbacks::shows_settled_entries(self, append) {
+                        rollbacks::end_refusal(self);
+                        digests::receive(self, append.digest);
+                    }
                 }
                 Accepted::Rejected(hint) => {
                     let Role::Follower(follower) = &mut self.role else { unreachable!("follows since above") };

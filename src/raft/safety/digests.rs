@@ -8,14 +8,17 @@
 //!  follower  AppendReply    index, digest     in every second reply; the others report the capacity
 //!  leader    AppendEntries  index, result     to all, until the next comparison
 //! ```
+//!
+//! States are comparable only within one history. A follower therefore takes part only through appends which show that
+//! the leader has its settled entries, and forgets the exchange with that leader's term (C-284).
 
 use std::collections::VecDeque;
 
 use base::time::{Span, Time};
-use protocol::message::{AppendEntries, AppendReply, Attachment, DIGEST_BITS, DigestCheck};
+use protocol::message::{AppendReply, Attachment, DIGEST_BITS, DigestCheck};
 use protocol::{Index, NodeId};
 
-use crate::{Raft, Role, Stop, limits, quorum};
+use crate::{Follower, Raft, Role, Stop, limits, quorum};
 
 /// How long the leader waits for a majority to agree before it may start the next comparison.
 const TIMEOUT: Span = Span::secs(10);
@@ -29,8 +32,6 @@ pub struct Digest(u64);
 pub(crate) struct Digests {
     /// This node's most recent digests, oldest first. All nodes compute digests at the same log indexes.
     own: VecDeque<(Index, Digest)>,
-    /// The majority's digest, at an index that this node may not have applied yet.
-    agreed: Option<(Index, Digest)>,
     /// The last index at which this node's state is known to equal the majority's.
     equal: Index,
     /// The index at which this node's state was found to differ from the majority's.
@@ -48,6 +49,17 @@ pub(crate) struct Comparison {
     agreed: Option<Digest>,
     /// The earliest time at which the next comparison may start.
     deadline: Time,
+}
+
+/// A follower's part in the comparisons of one leader.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Exchange {
+    /// The index for which the leader requests a digest, or 0 for none.
+    asked: Index,
+    /// The last reply carried a digest, and therefore did not report this node's capacity.
+    has_reported: bool,
+    /// The majority's digest, at an index that this node has not applied yet.
+    agreed: Option<(Index, Digest)>,
 }
 
 impl Digest {
@@ -97,7 +109,7 @@ pub fn keep(raft: &mut Raft, index: Index, digest: Digest) {
         own.pop_front();
     }
     own.push_back((index, digest));
-    compare_with_majority(raft);
+    compare_if_reached(raft);
 }
 
 /// Discards this node's digests, because a snapshot has replaced the state.
@@ -188,8 +200,7 @@ pub(crate) fn answered(raft: &mut Raft, now: Time, from: NodeId, reply: &AppendR
         comparison.agreed = Some(agreed);
         // Two heartbeats are enough to deliver the result to every connected peer.
         comparison.deadline = now + raft.settings.tuning.heartbeat.times(2);
-        raft.digests.agreed = Some((index, agreed));
-        compare_with_majority(raft);
+        compare_with_majority(raft, index, agreed);
     } else if comparison.answers.len() == voters {
         let undecided = comparison.clone();
         warn_undecided(raft, &undecided);
@@ -197,42 +208,45 @@ pub(crate) fn answered(raft: &mut Raft, now: Time, from: NodeId, reply: &AppendR
 }
 
 /// Follower: handles a request for a digest, or the majority's digest.
-pub(crate) fn receive(raft: &mut Raft, append: &AppendEntries) {
-    let Role::Follower(follower) = &mut raft.role else { return };
-    follower.asked = if let DigestCheck::Request(index) = append.digest { index } else { Index(0) };
-    let DigestCheck::Agreed { index, digest } = append.digest else { return };
-    // A leader that has not shown the applied entries may have another history, and so another state (C-284).
-    if follower.matched < raft.applied {
-        return;
-    }
+pub(crate) fn receive(raft: &mut Raft, check: DigestCheck) {
+    let Role::Follower(Follower { exchange, .. }) = &mut raft.role else { return };
+    exchange.asked = if let DigestCheck::Request(index) = check { index } else { Index(0) };
     // Keep a pending result until this node reaches its index. If newer results replaced it, a lagging node would never
     // compare.
-    if raft.digests.agreed.is_none() && index > raft.digests.equal {
-        raft.digests.agreed = Some((index, Digest(digest)));
-        compare_with_majority(raft);
+    if let DigestCheck::Agreed { index, digest } = check
+        && exchange.agreed.is_none()
+        && index > raft.digests.equal
+    {
+        exchange.agreed = Some((index, Digest(digest)));
+        compare_if_reached(raft);
     }
 }
 
 /// Follower: the digest that the leader requested. Returns `None` if this node lacks that digest, or if the previous
 /// reply carried a digest.
 pub(crate) fn to_report(raft: &mut Raft) -> Option<Attachment> {
-    let Role::Follower(follower) = &mut raft.role else { return None };
-    if follower.reported_digest {
-        follower.reported_digest = false;
+    let Role::Follower(Follower { exchange, .. }) = &mut raft.role else { return None };
+    if std::mem::take(&mut exchange.has_reported) {
         return None;
     }
-    let own = raft.digests.own_at(follower.asked)?;
-    follower.reported_digest = true;
-    Some(Attachment::Digest { index: follower.asked, digest: own.0 })
+    let own = raft.digests.own_at(exchange.asked)?;
+    exchange.has_reported = true;
+    Some(Attachment::Digest { index: exchange.asked, digest: own.0 })
+}
+
+/// Follower: compares the pending result, if this node has a digest for its index or a later one.
+fn compare_if_reached(raft: &mut Raft) {
+    let Role::Follower(Follower { exchange, .. }) = &mut raft.role else { return };
+    let Some(&(newest, _)) = raft.digests.own.back() else { return };
+    if let Some((index, agreed)) = exchange.agreed.take_if(|(index, _)| *index <= newest) {
+        compare_with_majority(raft, index, agreed);
+    }
 }
 
 /// Stops this node if its digest differs from the majority's. A minority cannot stop a node, so a healthy cluster keeps
 /// running.
-fn compare_with_majority(raft: &mut Raft) {
-    let Some((index, agreed)) = raft.digests.agreed else { return };
-    let newest = raft.digests.own.back().map_or(Index(0), |(newest, _)| *newest);
+fn compare_with_majority(raft: &mut Raft, index: Index, agreed: Digest) {
     match raft.digests.own_at(index) {
-        None if newest <= index => return,
         // The state was restored from a snapshot after that index.
         None => {}
         Some(own) if own == agreed => raft.digests.equal = raft.digests.equal.max(index),
@@ -249,7 +263,6 @@ fn compare_with_majority(raft: &mut Raft) {
             halt_diverged(raft, index, text);
         }
     }
-    raft.digests.agreed = None;
 }
 
 /// Warns about a comparison without a majority. The correct state is unknown, so no node is stopped.

@@ -215,12 +215,11 @@ pub(crate) fn name_compacted_terms(raft: &mut Raft, follower: NodeId) {
     }
 }
 
-/// Follower: ends the refusal if `append`, which it has accepted, shows that the leader has the settled entries.
-pub(crate) fn end_refusal_if_shared(raft: &mut Raft, append: &AppendEntries) {
+/// Follower: whether `append`, which it has accepted, shows that the leader has the settled entries. The matched index
+/// does not, because it takes a leader's possession of committed entries for granted.
+pub(crate) fn shows_settled_entries(raft: &Raft, append: &AppendEntries) -> bool {
     let last = append.entries.last().map_or(append.previous, |entry| entry.header.id);
-    if is_refusing(raft) && last.index >= settled_index(raft) && raft.log.id_at(last.index) == Some(last) {
-        end_refusal(raft);
-    }
+    last.index >= settled_index(raft) && raft.log.id_at(last.index) == Some(last)
 }
 
 /// Ends the refusal, because a leader has the settled entries. That may be this node, once it has committed one.

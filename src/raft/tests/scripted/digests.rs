@@ -1,11 +1,11 @@
 //! Tests for detecting replicas whose states differ (C-43). Each test defines a node's state by the digest that it hands to the core.
 
 use protocol::message::{AppendEntries, Attachment, Capacity, DigestCheck, Message};
-use protocol::{Index, NodeId};
+use protocol::{Index, NodeId, Round};
 use raftkv_raft::safety::digests::{self, Digest};
 
 use super::net::Net;
-use super::node::{ET, HB, heartbeat};
+use super::node::{ET, HB, Image, heartbeat};
 
 /// A number of seconds that exceeds the timeout of a comparison.
 const PAST_COMPARISON_TIMEOUT_SECS: u64 = 11;
@@ -147,21 +147,78 @@ fn a_follower_reports_its_free_space_as_well_as_its_digest_c43() {
     assert!(replies.any(|reply| reply.attachment == Attachment::Capacity(Capacity::Removals)));
 }
 
-/// Such a leader may have another history, and this node the only copy of its own.
+/// A follower of node 1 in term 1 that has applied its five entries, and compacted three. It has a digest for the last.
+fn with_own_history() -> Net {
+    let own = Image::of_terms(&[1; 5]);
+    let mut net = Net::lone(3, own.clone().in_term(1));
+    for commit in [3, 4] {
+        net.deliver(1, 0, 1, own.append(6, 5, commit, commit));
+        assert!(net.snapshot(0));
+    }
+    net.deliver(1, 0, 1, own.append(6, 5, 5, 5));
+    keep(&mut net, 0, 5, 7);
+    net
+}
+
+/// Delivers `message` with `check` from node 2, as the leader of term 2, in three rounds.
+fn deliver_check(net: &mut Net, message: &Message, check: DigestCheck) {
+    let Message::AppendEntries(append) = message else { unreachable!("only an append has a check") };
+    for round in (1..=3).map(Round) {
+        if stopped(net).is_empty() {
+            net.deliver(2, 0, 2, Message::AppendEntries(AppendEntries { round, digest: check, ..append.clone() }));
+        }
+    }
+}
+
+/// Messages of a later leader, and whether each shows that it has the entries of `with_own_history`.
+fn evidence() -> [(&'static str, Message, bool); 5] {
+    let log = Image::of_terms(&[1, 1, 1, 1, 1, 2]);
+    [
+        ("a heartbeat", heartbeat(1, 0), false),
+        ("a probe after the log", log.append(7, 6, 1, 0), false),
+        ("a probe at an earlier entry", log.append(5, 4, 1, 0), false),
+        ("a probe at a compacted entry", log.append(2, 1, 1, 0), false),
+        ("a probe at the last entry", log.append(6, 5, 1, 0), true),
+    ]
+}
+
+fn other_result(index: u64) -> DigestCheck {
+    DigestCheck::Agreed { index: Index(index), digest: Digest::new(8 << 32).number() }
+}
+
+/// Another leader may have another history, and this node the only copy of its own.
 #[test]
-fn a_leader_that_has_not_shown_the_applied_entries_stops_no_node_c284() {
-    let mut net = Net::led(3);
-    keep_all(&mut net, 64, &[7; 3]);
-    net.run(HB.times(4));
-    let digest = net.sent.iter().rev().find_map(|envelope| match &envelope.message {
-        Message::AppendEntries(AppendEntries { digest: DigestCheck::Agreed { digest, .. }, .. }) => Some(*digest),
-        _ => None,
-    });
-    keep(&mut net, 2, 128, 8);
-    let Message::AppendEntries(bare) = heartbeat(1, 0) else { unreachable!("it is a heartbeat") };
-    let digest = DigestCheck::Agreed { index: Index(128), digest: digest.expect("it was sent") };
-    let result = AppendEntries { digest, ..bare };
-    let term = net.term(0) + 1;
-    net.send(1, 2, term, Message::AppendEntries(result));
-    assert_eq!((net.term(2), stopped(&net)), (term, vec![]));
+fn only_a_leader_that_shows_the_settled_entries_stops_a_node_c284() {
+    for (what, message, shows_entries) in evidence() {
+        let mut net = with_own_history();
+        deliver_check(&mut net, &message, other_result(5));
+        assert_eq!(digests::diverged_index(net.raft(0)).is_some(), shows_entries, "{what}");
+    }
+}
+
+/// The nodes of another history would otherwise outvote the leader, which may have the only copy of its own.
+#[test]
+fn only_a_leader_that_shows_the_settled_entries_gets_a_digest_c284() {
+    for (what, message, shows_entries) in evidence() {
+        let mut net = with_own_history();
+        deliver_check(&mut net, &message, DigestCheck::Request(Index(5)));
+        let replies = net.replies(2);
+        assert_eq!(replies.len(), 3, "{what}");
+        let has_digest = replies.iter().any(|reply| matches!(reply.attachment, Attachment::Digest { .. }));
+        assert_eq!(has_digest, shows_entries, "{what}");
+    }
+}
+
+/// The next leader may continue the node's entries with another history.
+#[test]
+fn a_result_for_a_later_index_ends_with_the_term_c284() {
+    for is_replaced in [false, true] {
+        let mut net = with_own_history();
+        deliver_check(&mut net, &Image::of_terms(&[1; 5]).append(6, 5, 1, 5), other_result(8));
+        if is_replaced {
+            net.deliver(1, 0, 3, heartbeat(1, 0));
+        }
+        keep(&mut net, 0, 8, 9);
+        assert_eq!(digests::diverged_index(net.raft(0)).is_none(), is_replaced);
+    }
 }
