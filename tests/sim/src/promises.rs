@@ -9,6 +9,7 @@ use base::time::{Span, Time};
 use engine::replica::Seen;
 use protocol::message::{Envelope, Message};
 use protocol::{Incarnation, Index, LogTime, NodeId, Term};
+use storage::wal::Meta;
 
 use crate::network::ConnectionNumber;
 use crate::oracle::violated;
@@ -151,7 +152,8 @@ impl World {
             return;
         };
         let term = raft.term().0;
-        let own = process.writer.wal().meta().node;
+        let meta = process.writer.wal().meta();
+        let own = meta.node;
         let known = self.watch.leads.get(&id).filter(|(led, _)| *led == term);
         let Some(&(_, since)) = known else {
             self.watch.leads.insert(id, (term, now));
@@ -176,7 +178,8 @@ impl World {
         };
         let better = || voters.iter().map(|voter| voter.id).filter(|voter| could_do_better(*voter));
         let could_lead = |successor: NodeId| {
-            let is_reached = |voter: &NodeId| self.has_link(successor, *voter) && self.has_link(*voter, successor);
+            let is_reached =
+                |voter: &NodeId| self.has_link(meta, successor, *voter) && self.has_link(meta, *voter, successor);
             better().filter(is_reached).count() > voters.len() / 2
         };
         if wait <= process.replica.sync_timeout().times(2) || !better().any(could_lead) {
@@ -191,11 +194,13 @@ impl World {
         }
     }
 
-    /// Whether the node `from` runs, and is `to` or is connected to it.
-    fn has_link(&self, from: NodeId, to: NodeId) -> bool {
-        // In a deployment, a node's id is not the number of its host.
+    /// Whether the node `from` of the leader's cluster runs, and is `to` or is connected to it.
+    fn has_link(&self, leader: &Meta, from: NodeId, to: NodeId) -> bool {
+        // In a deployment, a node's id is not the number of its host, and a stray cluster has the same ids.
+        let cluster = |meta: &Meta| meta.identity.as_ref().map(|identity| identity.cluster);
+        let is_sender = |meta: &Meta| meta.node == from && cluster(meta) == cluster(leader);
         self.nodes.iter().any(|node| {
-            let Some(process) = node.process.as_ref().filter(|it| it.writer.wal().meta().node == from) else {
+            let Some(process) = node.process.as_ref().filter(|it| is_sender(it.writer.wal().meta())) else {
                 return false;
             };
             let members = process.replica.published().membership(node.local(self.queue.now())).members;
