@@ -70,6 +70,8 @@ impl World {
                 (Stage::Apart, self.put_majority_back(intact, may_restart, copies))
             }
             Stage::Apart => (Stage::Met, Span::secs(8)),
+            // The others may have split their votes until the intact member was back, so that there is no fork.
+            Stage::Met if self.deployer.wanted.keys().all(|host| self.has_all_writes(*host)) => return Step::Settle,
             Stage::Met if !self.has_lost_race(intact) => {
                 self.hand_over_anywhere();
                 (Stage::Met, Span::secs(1))
