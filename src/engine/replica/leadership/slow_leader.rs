@@ -134,7 +134,7 @@ fn is_outpaced(now: Time, wait: Span, Appender { raft, states, .. }: &Appender<'
     let faster = || voting_peers(raft).filter(may_be_faster);
     // A successor that needs this node for each commit would wait for the same disk, and would soon yield to it again.
     let could_lead = |successor: &Progress| {
-        let reached = faster().filter(|peer| !states.is_link_cut(raft, successor.id, peer.id));
+        let reached = faster().filter(|peer| !states.is_link_cut(now, raft, successor.id, peer.id));
         reached.count() >= majority(raft)
     };
     faster().any(could_lead)

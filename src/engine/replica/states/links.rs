@@ -39,8 +39,9 @@ impl MemberStates {
         self.calls.iter().any(|call| call.from == voter && now.since(call.at) < window)
     }
 
-    /// Whether either of two voters reports that it is not connected to the other.
-    pub fn is_link_cut(&self, raft: &Raft, one: NodeId, other: NodeId) -> bool {
+    /// Leader: whether either of two voters reports that it is not connected to the other. The last report of a silent
+    /// voter does not count, because that voter cannot correct it.
+    pub fn is_link_cut(&self, now: Time, raft: &Raft, one: NodeId, other: NodeId) -> bool {
         // The reports name voters by their positions, so none counts during a change of the members.
         if !raft.is_configuration_committed() {
             return false;
@@ -49,7 +50,8 @@ impl MemberStates {
             let position = raft.configuration().voters.iter().position(|voter| voter.id == missed);
             position.is_some_and(|position| self.fitness_report_of(reporter).links.unconnected.contains(position))
         };
-        misses(one, other) || misses(other, one)
+        let is_heard = |voter| raft.peer(voter).is_some_and(|peer| !self.is_silent(now, peer));
+        is_heard(one) && misses(one, other) || is_heard(other) && misses(other, one)
     }
 
     /// This node's links, for its report. Raft's own would not do: they lack a peer that has connected before the

@@ -142,6 +142,20 @@ fn a_slow_leader_keeps_its_role_while_its_followers_are_cut_off_from_each_other_
     assert!(rig.ms_until(1_000, |rig| !rig.leads(0)).is_some());
 }
 
+/// Node 2 can no longer tell the leader that its link to node 1 is back.
+#[test]
+fn a_hung_leader_does_not_stay_for_the_last_report_of_a_silent_voter_c13() {
+    let mut rig = Rig::led_slowly(3);
+    rig.disconnect([1, 2]);
+    rig.pass_ms(200);
+    rig.cut_links = vec![[0, 2]];
+    rig.connect(1, 2).expect("both are members");
+    rig.disk_held.insert(0);
+    rig.append_entry(0);
+    let waiting = rig.raft_of(0).last().index;
+    assert!(rig.ms_until(5_000, |rig| rig.raft_of(2).commit_index() > waiting).is_some(), "a commit without node 0");
+}
+
 /// Counterexample: the leader waits for a transfer that needs its disk, which delays the election by that timeout.
 #[test]
 fn a_hung_leader_waits_for_no_transfer_once_the_followers_have_ceased_to_commit_c13() {
