@@ -75,6 +75,10 @@ impl World {
             }
             PeerMessage::Control { to, message } => {
                 message.encode(&mut frame);
+                if let Control::Disk(report) = message {
+                    let own = self.process(from).writer.wal().meta().node;
+                    self.watch.reports(own, to).sent = report;
+                }
                 // A deployer relies on TCP: a call must not be executed twice, and a rollback is found only by nodes
                 // that have received the report of a later start.
                 (to, if self.profile.deploys { Delivery::Reliable } else { Delivery::Unreliable })
@@ -159,7 +163,11 @@ impl World {
             if matches!(message, Control::Member(_)) && process.memory.is_short() {
                 base::mark!("deployment: a member call met scarce memory");
             }
-            process.replica.step(now, Input::Control { from, message });
+            if let Control::Disk(report) = message {
+                let own = process.writer.wal().meta().node;
+                self.watch.reports(from, own).received = report;
+            }
+            self.process(id).replica.step(now, Input::Control { from, message });
         } else if matches!(stage, Some(Stage::Up(_))) || takes_late_bytes {
             let envelope = Envelope::decode(frame, bytes::Bytes::copy_from_slice).expect("nodes understand each other");
             self.observe_received(id, &envelope);

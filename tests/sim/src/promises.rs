@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use base::limits;
 use base::time::{Span, Time};
 use engine::replica::Seen;
+use protocol::disk::DiskReport;
 use protocol::message::{Envelope, Message};
 use protocol::{Incarnation, Index, LogTime, NodeId, Term};
 use storage::wal::Meta;
@@ -34,6 +35,8 @@ pub struct Watch {
     outpaced: BTreeMap<u32, Time>,
     /// For each host and id of a peer, what the peer has acknowledged.
     replies: BTreeMap<(u32, u32), Acknowledged>,
+    /// For each sender and receiver, the last reports of a disk.
+    reports: BTreeMap<(NodeId, NodeId), LastReports>,
     /// For each disk, the local time until which its node has promised not to vote.
     promised: BTreeMap<(NodeId, Incarnation), Time>,
     /// For each leader, its term and the time at which it began to lead.
@@ -49,6 +52,19 @@ pub struct Watch {
     created: std::collections::BTreeMap<(u64, u64), Span>,
     /// The current millisecond and the number of its first event.
     millisecond: (u64, u64),
+}
+
+/// The network may lose or reorder reports, which TCP does not. The two then differ until the next report.
+#[derive(Default)]
+pub struct LastReports {
+    pub sent: DiskReport,
+    pub received: DiskReport,
+}
+
+impl Watch {
+    pub fn reports(&mut self, from: NodeId, to: NodeId) -> &mut LastReports {
+        self.reports.entry((from, to)).or_default()
+    }
 }
 
 /// A follower's highest match index in a term, since when it has been that, and the sync time in its last reply.
@@ -173,8 +189,13 @@ impl World {
             let keeps_up = reply.matched == raft.last().index || now.since(reply.since).times(5) < wait;
             reply.term == raft.term() && reply.matched > raft.durable_index() && keeps_up && reply.sync.times(5) < wait
         };
+        let is_known = |voter: NodeId| {
+            let links = |report: DiskReport| report.fitness.map(|fitness| fitness.links.unconnected);
+            self.watch.reports.get(&(voter, own)).is_none_or(|last| links(last.sent) == links(last.received))
+        };
         let could_do_better = |voter: NodeId| {
-            voter != own && (!is_near(voter) || self.watch.replies.get(&(id, voter.0)).is_some_and(is_faster))
+            let is_fast = || self.watch.replies.get(&(id, voter.0)).is_some_and(is_faster);
+            voter != own && (!is_near(voter) || is_fast() && is_known(voter))
         };
         let better = || voters.iter().map(|voter| voter.id).filter(|voter| could_do_better(*voter));
         let could_lead = |successor: NodeId| {
