@@ -164,7 +164,13 @@ impl World {
         let is_waiting = applied < raft.last().index && node.running().disk_use.checks_at_rest > 0;
         // Until a leader ends its replay, a node keeps the space for the state that it had before its start.
         let awaits_leader = raft.leader().is_none() && replica.published().replayed_at().is_none();
-        let is_stuck = is_waiting || awaits_leader || applied == snapshot || replica.store().has_shed_history();
+        // No snapshot begins within an entry, and a long one can take seconds.
+        let is_in_long_entry = self.profile.slice > Span::ZERO && replica.store().is_unfinished();
+        let is_stuck = is_waiting
+            || is_in_long_entry
+            || awaits_leader
+            || applied == snapshot
+            || replica.store().has_shed_history();
         let is_running = |follower: u32| self.profile.deploys || self.nodes[follower as usize].process.is_some();
         let holds_log = raft.peers().iter().any(|peer| peer.matched < snapshot && is_running(peer.id.0));
         let failure = node.running().disk_use.failure;
