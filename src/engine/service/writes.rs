@@ -141,11 +141,12 @@ impl Service {
         let is_renewal = Command::keeps_leases(body);
         let is_awaited = is_renewal && connection.renewals.submit(self.now, body_checksum, call.stream);
         let sequence = if is_awaited { AWAITED_RENEWAL } else { sequence };
-        // A change of the password must not make the leases of open connections and streams expire.
-        let credential = if is_renewal {
-            Credential::NONE
-        } else if route == Route::Attempt && user == UserId::ANONYMOUS && connection.caller.has_credentials() {
+        let credential = if route == Route::Attempt && user == UserId::ANONYMOUS && connection.caller.has_credentials()
+        {
             Credential::of_users(&self.known.users)
+        } else if is_renewal {
+            // A change of the password must not make the leases of open connections and streams expire.
+            Credential::NONE
         } else {
             login.credential_as(user)
         };

@@ -14,6 +14,7 @@ use std::ops::Range;
 use base::limits::{LARGE_PEER_FRAME_BYTES_MAX, PEER_FRAME_BYTES_MAX};
 use bytes::Bytes;
 use engine::limits::FORWARD_RESULT_BYTES_MAX;
+use engine::replica::Credential;
 use protocol::command::Command;
 use protocol::format::{Hello, HelloReply};
 use protocol::frame::{self, Frame, FrameError};
@@ -265,7 +266,7 @@ impl PeerConnection {
 
 /// Whether the message is a forwarded write other than a renewal. Such writes keep their order only among themselves.
 fn may_be_overtaken(message: &Message) -> bool {
-    matches!(message, Message::Forward { write, .. } if !Command::keeps_leases(&write.body))
+    matches!(message, Message::Forward { write, .. } if !Command::keeps_leases(Credential::split(&write.body).1))
 }
 
 /// Encodes a message on its own. A large one is queued like that, because the copy buffer moves its unsent bytes often.
@@ -549,7 +550,7 @@ mod tests {
     }
 
     #[test]
-    fn replies_overtake_forwarded_writes_which_keep_their_order_c12() {
+    fn replies_and_renewals_overtake_forwarded_writes_which_keep_their_order_c12() {
         let (mut one, other) = pair();
         other.set_nonblocking(true).expect("non-blocking");
         let mut other = PeerConnection::new(Stream::from_std(other));
@@ -558,7 +559,11 @@ mod tests {
             Message::Forward { number, write }
         };
         let reply = Message::AppendReply(protocol::message::AppendReply::default());
-        let messages = [forward(1, PEER_BACKLOG_BYTES), forward(2, PEER_BACKLOG_BYTES), forward(3, 10), reply];
+        let mut body = Credential::ANY_PASSWORD.prefix().to_vec();
+        Command::encode_keep_leases(&[protocol::SessionId(1)], &mut body);
+        let write = protocol::forward::Write { body: body.into(), ..Default::default() };
+        let renewal = Message::Forward { number: 4, write };
+        let messages = [forward(1, PEER_BACKLOG_BYTES), forward(2, PEER_BACKLOG_BYTES), forward(3, 10), reply, renewal];
         let sent = messages.map(|message| Envelope { message, ..envelope(&[]) });
         assert!(sent.iter().all(|envelope| one.send(envelope)));
         std::thread::scope(|scope| {
@@ -567,7 +572,7 @@ mod tests {
                     std::thread::yield_now();
                 }
             });
-            for position in [0, 3, 1, 2] {
+            for position in [0, 3, 4, 1, 2] {
                 assert!(receive(&mut other) == sent[position], "message {position} is next");
             }
         });

@@ -23,7 +23,7 @@ use raft::Proposal;
 use super::appender::Appender;
 use super::queue::QueuedWrite;
 use super::reads::Reads;
-use super::{Effects, Requester, WriteResult};
+use super::{Credential, Effects, Requester, WriteResult};
 use crate::limits;
 
 /// The sequence number of a renewal whose client awaits the answer before it renews its next lease. Renewals have no
@@ -118,7 +118,7 @@ impl LeaseRenewals {
 
     /// Handles a client's request to renew leases.
     pub fn request(&mut self, now: Time, write: &QueuedWrite, appender: &Appender<'_>, effects: &mut Effects) {
-        let QueuedWrite { reply_to, deadline, ref proposal, .. } = *write;
+        let QueuedWrite { reply_to, deadline, ref proposal, credential } = *write;
         let Ok(Command::KeepLeases(leases)) = Command::decode(&proposal.body) else { return };
         // This precedes the permission check, because a follower's io threads may have resolved the user with an
         // outdated table.
@@ -126,6 +126,10 @@ impl LeaseRenewals {
             return effects.answer_write(reply_to, result);
         }
         if !may_renew_leases(proposal.user, leases, appender.store) {
+            // The client's node may only lack its user (C-391).
+            if credential != Credential::NONE && credential != Credential::of_users(appender.store.users()) {
+                return effects.not_executed(reply_to, Reason::Overload, None);
+            }
             return effects.answer_write(reply_to, WriteResult::Done(Outcome::Denied, Index(0)));
         }
         let before = self.leases.len();

@@ -6,7 +6,7 @@ use protocol::command::{Leases, Operation};
 use protocol::forward::ForwardResult;
 use protocol::password::PasswordHash;
 use protocol::transaction::{Action, Step, TransactionBuilder};
-use protocol::users::{UserAction, UserChange};
+use protocol::users::{Rights, UserAction, UserChange};
 
 use super::*;
 
@@ -144,6 +144,36 @@ fn a_client_is_not_denied_because_its_follower_lacks_its_user_c391() {
     assert_eq!(result(&rig.command(1, 1, &UPDATE)), try_again);
     rig.credential = Credential::of_users(rig.replicas[0].store().users());
     assert!(matches!(result(&rig.command(1, 1, &UPDATE)), WriteResult::Done(Outcome::Created, _)));
+}
+
+/// A client gives its lease up if the renewal is denied.
+#[test]
+fn a_renewal_is_not_denied_because_its_follower_lacks_its_user_c391() {
+    let mut rig = forwarding();
+    rig.command(0, 1, &LEASE);
+    let lease = nth_write(1).0.to_le_bytes();
+    let run = |rig: &mut Rig, node, credential, command: Command<'_>| {
+        rig.credential = credential;
+        rig.propose(node, 1, &command, TIMEOUT);
+        rig.wait(Span::millis(200));
+        result(&rig.take_done())
+    };
+    let change = |rig: &mut Rig, name, action: UserAction<'_>| {
+        let changed = run(rig, 0, Credential::NONE, Command::ChangeUsers(UserChange { name, action }));
+        assert!(matches!(changed, WriteResult::Done(Outcome::Created | Outcome::Updated, _)), "{changed:?}");
+    };
+    let renew = |rig: &mut Rig, credential| run(rig, 1, credential, Command::KeepLeases(Leases::one(&lease)));
+    let outdated = Credential::of_users(rig.replicas[1].store().users());
+    let password = PasswordHash::with_bcrypt(b"secret", 4, [1; 16]).expect("a hash");
+    change(&mut rig, "app", UserAction::Add(Some(password.as_bytes())));
+    change(&mut rig, "app", UserAction::Grant(Rights::ALL, b""));
+    let kept = renew(&mut rig, outdated);
+    assert!(matches!(kept, WriteResult::Done(Outcome::SessionKept, _)), "anybody may renew it: {kept:?}");
+
+    change(&mut rig, "default", UserAction::Revoke(Rights::ALL, b""));
+    assert_eq!(renew(&mut rig, outdated), WriteResult::NotExecuted { reason: Reason::Overload, leader: None });
+    let current = Credential::of_users(rig.replicas[0].store().users());
+    assert_eq!(renew(&mut rig, current), WriteResult::Done(Outcome::Denied, Index(0)));
 }
 
 #[test]

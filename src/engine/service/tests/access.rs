@@ -91,6 +91,20 @@ fn no_write_is_forwarded_before_the_node_has_applied_its_log_c391() {
 }
 
 #[test]
+fn a_forwarded_request_of_an_unknown_certificate_names_the_known_users_c391() {
+    let mut rig = Rig::new();
+    rig.service.published.set_replayed_at(Index(3));
+    rig.connection.caller = Caller::remote(None, vec!["app".to_owned()]);
+    let renewal = Command::KeepLeases(protocol::command::Leases::one(&[1, 0, 0, 0, 0, 0, 0, 0]));
+    for command in [Command::Put { key: b"a", value: b"new" }, renewal] {
+        let Some(Request::Propose { credential, .. }) = rig.submit_by(Route::Attempt, command) else {
+            panic!("{command:?} is proposed")
+        };
+        assert_eq!(credential, Credential::of_users(rig.store.users()), "{command:?}");
+    }
+}
+
+#[test]
 fn an_action_is_audited_even_if_its_client_has_gone_c64() {
     let mut rig = Rig::new();
     let reply_to = rig.submit(Command::ChangeUsers(UserChange { name: "app", action: UserAction::Add(None) }));
