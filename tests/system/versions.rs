@@ -4,7 +4,8 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 const CHANGELOG: &str = include_str!("../../CHANGELOG.md");
 
 /// The formats of each release, newest first. Add a row at each release, and never change one.
-const RELEASED: [(&str, &str); 9] = [
+const RELEASED: [(&str, &str); 10] = [
+    ("0.10.0", "protocol 1, log 1, meta 2, snapshot 7, feature level 11"),
     ("0.9.0", "protocol 1, log 1, meta 2, snapshot 7, feature level 10"),
     ("0.8.0", "protocol 1, log 1, meta 2, snapshot 7, feature level 9"),
     ("0.7.0", "protocol 1, log 1, meta 2, snapshot 7, feature level 9"),
