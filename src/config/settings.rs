@@ -344,7 +344,7 @@ settings! {
     /// Write the server log synchronously, blocking the thread that logs [default: false]
     #[arg(long, env = "RAFTKV_LOG_SYNC", value_parser = reader::<bool>("log-sync"), num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     log_sync: bool,
-    /// Name whole keys in the server log; `false` names no part of a key [default: only up to a key's last `/` or `:`]
+    /// Name whole keys in the server log; `false` names no part of a key [default: only a key's first part]
     #[arg(long, env = "RAFTKV_LOG_KEYS", value_parser = reader::<bool>("log-keys"), num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     log_keys: bool = RELOADS.example("true"),
     /// Log the requests that take this long, or `never` [default: 100ms]

@@ -11,7 +11,6 @@ use base::time::{Span, Time};
 use protocol::Index;
 use protocol::accesses::{Access, AccessKind};
 use protocol::command::Command;
-use protocol::users::DEFAULT_NAME;
 
 use crate::limits::{AUDIT_LINES_BURST, AUDIT_LINES_INTERVAL_MS, LOGGED_KEY_BYTES_MAX};
 
@@ -21,17 +20,15 @@ pub struct Audited {
     /// The user whose allowance of lines the action uses.
     account: String,
     is_admin: bool,
-    /// The client is a named user, or has the Unix socket.
-    is_identified: bool,
     line: String,
-    /// The keys of the action, which [`Audited::name_keys`] adds to the line once the result is known.
+    /// The keys of the action, which [`Audited::name_keys`] adds to the line.
     keys: Vec<(&'static str, Box<[u8]>)>,
 }
 
 /// The part of a key that a line of the server log names: the setting `log-keys` (C-145).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum LogKeys {
-    /// The key up to its last `/` or `:`. The rest is often a secret, such as the id of a web session.
+    /// The key's first part. Any later part may be a secret, such as the id in `session:ID` or `session:ID:cart`.
     #[default]
     Prefix,
     Whole,
@@ -79,7 +76,7 @@ impl LogKeys {
     pub(crate) fn quote(self, key: &[u8]) -> Option<Quoted<'_>> {
         let kept = kept_start(key);
         let len = match self {
-            LogKeys::Prefix => 1 + kept.iter().rposition(|byte| matches!(byte, b'/' | b':'))?,
+            LogKeys::Prefix => first_part_bytes(kept)?,
             LogKeys::Whole => kept.len(),
             LogKeys::Nothing => return None,
         };
@@ -91,8 +88,7 @@ impl Audited {
     /// Starts an audit record. `address` is `None` for the Unix socket. `action` must not contain a key, value or password.
     pub fn begin(user: &str, address: Option<SocketAddr>, action: impl Display) -> Audited {
         let line = format!("{} action={:?}", Who { user, address }, action.to_string());
-        let is_identified = user != DEFAULT_NAME || address.is_none();
-        Audited { account: user.to_owned(), is_admin: false, is_identified, line, keys: Vec::new() }
+        Audited { account: user.to_owned(), is_admin: false, line, keys: Vec::new() }
     }
 
     /// Starts the record of a login. All logins share one allowance, because anyone can name any user.
@@ -111,14 +107,8 @@ impl Audited {
         self
     }
 
-    /// Adds the keys to the line. A range that an administrator has removed, or may have, is named whole (C-145). That
-    /// leaves out anonymous clients, which all have an administrator's rights while `default` is unrestricted.
-    pub(crate) fn name_keys(mut self, log_keys: LogKeys, result: AuditResult) -> Audited {
-        let has_no_effect = matches!(result, AuditResult::Removed(0) | AuditResult::Refused | AuditResult::Denied);
-        let log_keys = match log_keys {
-            LogKeys::Prefix if self.is_admin && self.is_identified && !has_no_effect => LogKeys::Whole,
-            configured => configured,
-        };
+    /// Adds the keys to the line. An administrator is no exception, because applications often log in as one (C-145).
+    pub(crate) fn name_keys(mut self, log_keys: LogKeys) -> Audited {
         for (name, mut key) in std::mem::take(&mut self.keys) {
             // The end of a prefix has its last byte raised by one, so a separator there may stand for a `9` or a `.`.
             if let (LogKeys::Prefix, "to", Some(last)) = (log_keys, name, key.last_mut()) {
@@ -209,6 +199,15 @@ pub(crate) fn removal_of<'a>(command: &Command<'a>) -> Option<(Access<'a>, usize
     Some((ranges.next()?, 1 + ranges.count()))
 }
 
+/// The length of a key up to and including the `/` or `:` that ends its first part, as in `app/` or `/registry/`. A key
+/// of one part has no such separator.
+fn first_part_bytes(key: &[u8]) -> Option<usize> {
+    let is_separator = |byte: &u8| matches!(byte, b'/' | b':');
+    let start = key.iter().position(|byte| !is_separator(byte))?;
+    let length = key[start..].iter().position(is_separator)?;
+    Some(start + length + 1)
+}
+
 fn kept_start(key: &[u8]) -> &[u8] {
     &key[..key.len().min(LOGGED_KEY_BYTES_MAX)]
 }
@@ -241,48 +240,45 @@ mod tests {
     }
 
     #[test]
-    fn a_key_is_named_up_to_its_last_separator_c145() {
-        let long = format!("a/{}/b", "k".repeat(LOGGED_KEY_BYTES_MAX));
-        let keys = ["sess:id", "a:b/id", "a/b:id", "a/", "/id", "id", "", &long];
-        let prefixes = [r#""sess:...""#, r#""a:b/...""#, r#""a/b:...""#, r#""a/""#, r#""/...""#, "", "", r#""a/...""#];
-        assert_eq!(keys.map(|key| named(LogKeys::Prefix, key.as_bytes())), prefixes);
-        assert_eq!(keys.map(|key| named(LogKeys::Nothing, key.as_bytes())), [""; 8]);
-    }
-
-    #[test]
-    fn only_a_range_that_an_administrator_may_have_removed_is_named_whole_c145() {
-        let keys = |log_keys, is_admin, result| {
-            let audited = Audited::begin("u", None, "a").by_admin(is_admin).with_keys(b"s:id", Some(b"t"));
-            audited.name_keys(log_keys, result).line.replace(r#"user=u address=socket action="a""#, "")
-        };
-        for result in [AuditResult::Done, AuditResult::Removed(1), AuditResult::Unknown] {
-            assert_eq!(keys(LogKeys::Prefix, true, result), r#" key="s:id" to="t""#);
-            assert_eq!(keys(LogKeys::Prefix, false, result), r#" key="s:...""#);
-            assert_eq!(keys(LogKeys::Nothing, true, result), "");
-        }
-        for result in [AuditResult::Removed(0), AuditResult::Refused, AuditResult::Denied] {
-            assert_eq!(keys(LogKeys::Prefix, true, result), r#" key="s:...""#);
+    fn only_the_first_part_of_a_key_is_named_c145() {
+        let cases = [
+            ("sess:id", r#""sess:...""#),
+            ("sess:id:cart", r#""sess:...""#),
+            ("a:id/b", r#""a:...""#),
+            ("a/id:b", r#""a/...""#),
+            ("a//id/", r#""a/...""#),
+            ("/registry/secrets/id", r#""/registry/...""#),
+            (":1:id:b", r#"":1:...""#),
+            ("a/", r#""a/""#),
+            ("/id", ""),
+            ("id", ""),
+            ("//", ""),
+            ("", ""),
+            (&format!("{}/b", "k".repeat(LOGGED_KEY_BYTES_MAX)), ""),
+        ];
+        for (key, first_part) in cases {
+            assert_eq!(named(LogKeys::Prefix, key.as_bytes()), first_part, "{key}");
+            assert_eq!(named(LogKeys::Nothing, key.as_bytes()), "", "{key}");
         }
     }
 
-    /// While `default` is unrestricted, every application has an administrator's rights.
     #[test]
-    fn a_range_that_an_anonymous_client_has_removed_is_not_named_whole_c145() {
-        let line = |address| {
-            let audited = Audited::begin(DEFAULT_NAME, address, "a").by_admin(true).with_keys(b"s:id", None);
-            audited.name_keys(LogKeys::Prefix, AuditResult::Done).line
+    fn the_range_of_an_administrator_is_named_like_any_other_c145() {
+        let keys = |log_keys| {
+            let audited = Audited::begin("u", None, "a").by_admin(true).with_keys(b"s:id:", Some(b"s:id;"));
+            audited.name_keys(log_keys).line.replace(r#"user=u address=socket action="a""#, "")
         };
-        assert!(line(Some(([10, 0, 0, 1], 1).into())).ends_with(r#"key="s:...""#));
-        assert!(line(None).ends_with(r#"key="s:id""#), "only the node's operator has its socket");
+        assert_eq!(keys(LogKeys::Prefix), r#" key="s:..." to="s:...""#);
+        assert_eq!(keys(LogKeys::Whole), r#" key="s:id:" to="s:id;""#);
+        assert_eq!(keys(LogKeys::Nothing), "");
     }
 
     /// The end of a prefix has its last byte raised by one, which turns `9` into `:`, and `.` into `/`.
     #[test]
     fn the_end_of_a_range_does_not_give_its_start_away_c145() {
-        for (from, to) in [("s:id9", "s:id:"), ("s:id.", "s:id/")] {
+        for (from, to) in [("id9", "id:"), ("id.", "id/")] {
             let audited = Audited::begin("u", None, "a").with_keys(from.as_bytes(), Some(to.as_bytes()));
-            let line = audited.name_keys(LogKeys::Prefix, AuditResult::Denied).line;
-            assert!(line.ends_with(r#" key="s:..." to="s:...""#), "{line}");
+            assert_eq!(audited.name_keys(LogKeys::Prefix).line, r#"user=u address=socket action="a""#);
         }
     }
 

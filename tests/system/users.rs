@@ -312,8 +312,7 @@ fn pages_need_a_user_actions_are_audited_and_no_secret_shows_c63_c64() {
         let who = format!("user={user} address=127.0.0.1:");
         assert!(log.lines().any(|line| line.contains(&who) && line.contains(rest)), "{user} {rest}:\n{log}");
     }
-    // On a loaded machine a request may be slow, and its line names its key.
-    assert!(!log.replace(r#"key="k/canary-key""#, "").contains("canary"), "{log}");
+    assert!(!log.contains("canary"), "{log}");
     let found = |text| {
         std::process::Command::new("grep").args(["-rqF", text]).arg(cluster.data(0)).status().expect("grep").success()
     };

@@ -110,7 +110,7 @@ impl Service {
 
     pub(super) fn end_audit(&self, audited: Audited, result: AuditResult, revision: Index) {
         let logs = &self.logs.shared;
-        logs.audit.write(self.now, audited.name_keys(logs.log_keys(), result), result, revision);
+        logs.audit.write(self.now, audited.name_keys(logs.log_keys()), result, revision);
     }
 
     /// The `ReplyTo` for a request's completion. An audited request gets a unique alias, because a client may use one tag for two requests.

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::Command;
 
 use super::wait_for_text;
-use crate::harness::{Cluster, LONG, Setup, raftkv, wait_until};
+use crate::harness::{Cluster, LONG, Setup, raftkv, succeeded, wait_until};
 
 fn mode(path: &Path) -> u32 {
     fs::metadata(path).expect("the file exists").mode() & 0o777
@@ -46,7 +46,9 @@ fn a_reload_switches_between_prefixes_whole_keys_and_none_c145() {
         reloads += 1;
         wait_until(LONG, "the reload", || cluster.log(0).matches("reloaded: log-keys").count() == reloads);
     };
-    assert!(line_of("app/sess:canary").contains(r#" key="app/sess:..." "#));
+    assert!(line_of("app/sess:canary").contains(r#" key="app/..." "#));
+    assert!(line_of("session:canary:cart").contains(r#" key="session:..." "#));
+    assert!(line_of("/sessions/canary/cart").contains(r#" key="/sessions/..." "#));
     assert!(!line_of("canary").contains("key="));
     reload("log-keys = false");
     assert!(!line_of("app/sess:canary").contains("key="));
@@ -54,7 +56,19 @@ fn a_reload_switches_between_prefixes_whole_keys_and_none_c145() {
     reload("log-keys = true");
     assert!(line_of("app/sess:canary").contains(r#" key="app/sess:canary" "#));
     reload("");
-    assert!(line_of("app/sess:canary").contains(r#" key="app/sess:..." "#));
+    assert!(line_of("app/sess:canary").contains(r#" key="app/..." "#));
+}
+
+#[test]
+fn the_audit_log_names_only_the_first_part_of_a_removed_range_c145() {
+    let cluster = Cluster::start("log-ranges", 1);
+    // The node's socket has an administrator's rights, as has an application that logs in as `root`.
+    let socket = format!("unix:{}", cluster.data(0).display());
+    cluster.succeed("put cart:canary:1 v");
+    succeeded(&cluster.cli_at(&socket, &["remove", "--prefix", "cart:canary:", "--timeout=60s"]));
+    cluster.wait_for_log(0, LONG, "removed=1");
+    let log = cluster.log(0);
+    assert!(log.contains(r#"action="remove range" key="cart:..." to="cart:..." "#) && !log.contains("canary"), "{log}");
 }
 
 #[test]

@@ -77,7 +77,7 @@ fn the_removal_of_a_range_is_one_line_on_every_port_c141() {
         let removal = r#"address=10.0.0.7:5000 action="remove range" key="@db1/""#;
         assert_eq!(audited(&mut cluster), [format!("user=app {removal} result=denied")]);
         remove_range(&mut cluster, &mut root);
-        assert_eq!(audited(&mut cluster), [format!(r#"user=root {removal} to="@db10" result=done removed=3000"#)]);
+        assert_eq!(audited(&mut cluster), [format!("user=root {removal} result=done removed=3000")]);
     }
 }
 
