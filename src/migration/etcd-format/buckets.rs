@@ -263,11 +263,14 @@ fn oversized(key: &[u8], value_bytes: usize) -> Option<Obstacle> {
     }
     let name = key[..key.len().min(200)].escape_ascii();
     if key.len() > KEY_BYTES_MAX {
-        let what = format!("the key that begins with `{name}` has {} bytes, but the limit is 4 KiB", key.len());
-        return Some(Obstacle::new("key", what, "remove it, or store its value under a shorter key"));
+        let excess = format!("has {} bytes, but the limit is 4 KiB", key.len());
+        let what = format!("the key that begins with `{name}` {excess}");
+        let obstacle = Obstacle::new("key", what, "remove it, or store its value under a shorter key");
+        return Some(obstacle.logged_as(format!("a key {excess}")));
     }
-    let what = format!("the value of `{name}` has {value_bytes} bytes, but the limit is 10 MiB");
-    Some(Obstacle::new("value", what, "shorten, split or remove it"))
+    let excess = format!("has {value_bytes} bytes, but the limit is 10 MiB");
+    let obstacle = Obstacle::new("value", format!("the value of `{name}` {excess}"), "shorten, split or remove it");
+    Some(obstacle.logged_as(format!("a value {excess}")))
 }
 
 impl From<Malformed> for ReadError {

@@ -14,7 +14,7 @@ use super::buckets::{self, Contents, Scope};
 use super::key_index::KeyIndex;
 use super::recent::{Change, RULE_VERSION, RecentChanges};
 use super::records::{Record, Records};
-use super::{FileError, NodeLimits, unreadable, with_progress};
+use super::{FileError, NodeLimits, Obstacle, unreadable, with_progress};
 
 /// A member's own file that has been checked, and whose state fits the node. The caller holds etcd's lock on it.
 pub struct FrozenFile {
@@ -35,7 +35,8 @@ impl FrozenFile {
         let mut contents = read.map_err(|error| unreadable(path, error))?;
         contents.obstacles.extend(contents.footprint.obstacles(limits));
         if !contents.obstacles.is_empty() {
-            return Err(unreadable(path, ReadError::Unsupported(contents.obstacles)));
+            let obstacles = contents.obstacles.into_iter().map(Obstacle::for_server_log).collect();
+            return Err(unreadable(path, ReadError::Unsupported(obstacles)));
         }
         Ok(FrozenFile { file, path: path.to_owned(), checksum: contents.checksum(), contents })
     }

@@ -11,11 +11,23 @@ pub struct Obstacle {
     pub kind: &'static str,
     pub what: String,
     pub remedy: String,
+    /// Replaces `what` in a server log, if that names a key (C-145).
+    without_key: Option<String>,
 }
 
 impl Obstacle {
     pub fn new(kind: &'static str, what: impl Into<String>, remedy: impl Into<String>) -> Obstacle {
-        Obstacle { kind, what: what.into(), remedy: remedy.into() }
+        Obstacle { kind, what: what.into(), remedy: remedy.into(), without_key: None }
+    }
+
+    pub(crate) fn logged_as(self, without_key: String) -> Obstacle {
+        Obstacle { without_key: Some(without_key), ..self }
+    }
+
+    /// The obstacle as a node may report it.
+    pub(crate) fn for_server_log(self) -> Obstacle {
+        let Some(what) = self.without_key else { return self };
+        Obstacle::new(self.kind, what, format!("find its key with `raftkv move check`, and {}", self.remedy))
     }
 
     pub fn json(&self) -> Value {

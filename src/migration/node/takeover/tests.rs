@@ -65,13 +65,12 @@ impl Etcd {
     }
 
     fn put(&mut self, revision: u64, value: &[u8]) {
+        self.put_key(revision, b"key", value);
+    }
+
+    fn put_key(&mut self, revision: u64, key: &[u8], value: &[u8]) {
         let mut record = Vec::new();
-        KeyValue::write(&mut record)
-            .key(&b"key"[..])
-            .create_revision(2_u64)
-            .mod_revision(revision)
-            .version(1_u64)
-            .value(value);
+        KeyValue::write(&mut record).key(key).create_revision(2_u64).mod_revision(revision).version(1_u64).value(value);
         self.set("key", &position(revision), &record);
     }
 
@@ -184,6 +183,16 @@ fn a_refusal_has_a_remedy_and_changes_nothing_c210() {
             assert!(files(&member) == before && etcd.node().exists() == was_converted, "{remedy}");
             assert!(layout::node_dir(etcd.root.path(), Layout::Flat).is_err(), "no command uses the conversion");
         }
+    }
+}
+
+#[test]
+fn a_refusal_names_no_key_c145() {
+    for (key, value_bytes) in [("session:canary".repeat(300), 1), ("session:canary".to_owned(), (10 << 20) + 1)] {
+        let mut etcd = Etcd::frozen();
+        etcd.put_key(3, key.as_bytes(), &vec![0; value_bytes]);
+        let StartError { text, .. } = etcd.start().expect_err("it is too large").into();
+        assert!(text.contains("find its key with `raftkv move check`") && !text.contains("canary"), "{text}");
     }
 }
 
