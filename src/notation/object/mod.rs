@@ -2,13 +2,19 @@
 //!
 //! Built-in kinds are stored as protobuf, and custom resources as JSON or CBOR. All three become one tree. Protobuf has
 //! no names, so only the kind and the metadata, which all objects share, get theirs. Other fields keep their numbers.
+//! Each of the three may be compressed in a frame.
 
 mod cbor;
+mod frame;
 mod protobuf;
 #[cfg(test)]
 mod tests;
 
+use std::fmt;
+
 use serde_json::{Map, Value};
+
+pub use frame::uncompressed;
 
 const ENCRYPTED: &[u8] = b"k8s:enc:";
 /// The hidden parts of a Secret. kubectl and other tools repeat its data in annotations, each under a name of its own.
@@ -24,6 +30,17 @@ const TEXT_BYTES_MAX: usize = 4 << 20;
 /// An object of Kubernetes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Object(Value);
+
+/// The reason why a value shows nothing of its object. It may hide a deletion mark, an owner or a Secret.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Opaque {
+    /// The name of the key, such as `aescbc:v1:key1`.
+    Encrypted(String),
+    /// An intact frame names this algorithm.
+    UnknownCompression(u8),
+    DamagedFrame,
+    UnknownEncoding,
+}
 
 /// Whether the text of a Secret includes its data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,17 +60,31 @@ impl Budget {
 }
 
 impl Object {
-    /// Returns `None` if the value is no object, or is encrypted.
+    /// Decodes a whole object. Use this for a decision that depends on the absence of a field.
+    pub fn read(value: &[u8]) -> Result<Object, Opaque> {
+        if let Some(key) = encryption_key(value) {
+            return Err(Opaque::Encrypted(key));
+        }
+        Object::parse(&uncompressed(value)?, &mut Budget(usize::MAX)).ok_or(Opaque::UnknownEncoding)
+    }
+
+    /// Decodes an object in order to show it. Unlike [`Object::read`], this accepts a Secret of which only the kind is
+    /// intact.
     pub fn decode(value: &[u8]) -> Option<Object> {
         Object::decode_at_most(value, usize::MAX)
     }
 
     /// Like [`Object::decode`], but gives up after about `fields_max` fields, which bounds the memory.
     pub fn decode_at_most(value: &[u8], fields_max: usize) -> Option<Object> {
-        let budget = &mut Budget(fields_max);
+        let value = uncompressed(value).ok()?;
+        let as_secret = || protobuf::opaque_secret(value.strip_prefix(protobuf::MAGIC)?).map(Object);
+        Object::parse(&value, &mut Budget(fields_max)).or_else(as_secret)
+    }
+
+    fn parse(value: &[u8], budget: &mut Budget) -> Option<Object> {
         let has_version = || value.windows(b"apiVersion".len()).any(|window| window == b"apiVersion");
         let tree = if let Some(envelope) = value.strip_prefix(protobuf::MAGIC) {
-            protobuf::object(envelope, budget).or_else(|| protobuf::opaque_secret(envelope))?
+            protobuf::object(envelope, budget)?
         } else if let Some(item) = value.strip_prefix(cbor::MAGIC) {
             cbor::decode(item, budget)?
         } else if value.trim_ascii_start().starts_with(b"{") && has_version() {
@@ -68,12 +99,14 @@ impl Object {
 
     /// Whether a value begins as only those of an API server do, whether or not it can be decoded.
     pub fn has_magic(value: &[u8]) -> bool {
-        value.starts_with(protobuf::MAGIC) || value.starts_with(ENCRYPTED)
+        [protobuf::MAGIC, frame::MAGIC, ENCRYPTED].iter().any(|magic| value.starts_with(magic))
     }
 
     /// Whether a value that was not decoded may be a Secret. It may also only refer to one. Damage can be anywhere, so
     /// either the kind's field or the sign of the format is enough beside the name.
     pub fn may_be_secret(value: &[u8]) -> bool {
+        // A frame that cannot be opened hides the kind, although it may have the data as plain text.
+        let Ok(value) = uncompressed(value) else { return true };
         let has = |word: &[u8]| value.windows(word.len()).any(|window| window == word);
         let is_in_json = has(br#""Secret""#) && (has(br#""kind""#) || has(b"apiVersion"));
         let is_in_cbor = value.starts_with(cbor::MAGIC) && has(b"Secret");
@@ -142,8 +175,20 @@ impl Object {
     }
 }
 
+/// The text completes "the value is". The name of a key may contain any character, so escape it for a terminal.
+impl fmt::Display for Opaque {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Opaque::Encrypted(key) => write!(f, "encrypted with {key}"),
+            Opaque::UnknownCompression(algorithm) => write!(f, "compressed with the unknown algorithm {algorithm}"),
+            Opaque::DamagedFrame => f.write_str("compressed and damaged"),
+            Opaque::UnknownEncoding => f.write_str("in an unknown encoding"),
+        }
+    }
+}
+
 /// Names the key with which an API server has encrypted a value, such as `aescbc:v1:key1`.
-pub fn encryption_key(value: &[u8]) -> Option<String> {
+fn encryption_key(value: &[u8]) -> Option<String> {
     let mut parts = value.strip_prefix(ENCRYPTED)?.splitn(4, |byte| *byte == b':');
     let name: Vec<_> = parts.by_ref().take(3).map(String::from_utf8_lossy).collect();
     // Version 2 of KMS names its provider here, and the key inside the value.

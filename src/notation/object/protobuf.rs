@@ -71,6 +71,10 @@ const MANAGER: Names = &[
 /// Decodes the envelope after [`MAGIC`].
 pub(super) fn object(envelope: &[u8], budget: &mut Budget) -> Option<Value> {
     let envelope = fields(envelope, budget)?;
+    // No API server sets `contentEncoding` yet. With it, the message would be something other than protobuf.
+    if bytes_of(&envelope, 3).is_some_and(|encoding| !encoding.is_empty()) {
+        return None;
+    }
     let mut object = message(bytes_of(&envelope, 1)?, TYPE, 0, budget)?;
     let names = if object.get("kind")? == "Secret" { SECRET } else { OBJECT };
     object.extend(message(bytes_of(&envelope, 2)?, names, 0, budget)?);

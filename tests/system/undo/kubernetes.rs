@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::Scene;
+use super::{ACTIVE, Scene, TERMINATING, named_object};
 
 #[test]
 fn a_namespace_returns_alone_with_a_revision_for_each_object_c155() {
@@ -10,17 +10,17 @@ fn a_namespace_returns_alone_with_a_revision_for_each_object_c155() {
     let objects = ["/registry/namespaces/shop", "/registry/services/specs/shop/web", "/registry/pods/shop/web"];
     let before = scene.write("other", "1");
     for key in objects {
-        scene.write(key, "k8s\0Active");
+        scene.write(key, ACTIVE);
     }
     assert!(scene.run(&format!("undo --namespace shop --to {before} --yes"), 3).contains("there was no namespace"));
-    scene.write(objects[0], "k8s\0\x0a\x0bTerminating");
+    scene.write(objects[0], TERMINATING);
     for key in objects.iter().rev() {
         scene.client.remove(key.as_bytes()).expect("removed");
         scene.write("/registry/pods/other/shop", key);
     }
     scene.run("undo --namespace shop --yes", 0);
     let entries = objects.map(|key| scene.client.get(key.as_bytes()).expect("read").expect("it has returned"));
-    assert!(entries.iter().all(|entry| entry.value == b"k8s\0Active"));
+    assert!(entries.iter().all(|entry| entry.value == ACTIVE.as_bytes()));
     let [namespace, service, pod] = entries.map(|entry| entry.revision);
     assert!(service < pod && pod < namespace, "{service} {pod} {namespace}");
     assert_eq!(scene.state()["/registry/pods/other/shop"], objects[0]);
@@ -29,12 +29,12 @@ fn a_namespace_returns_alone_with_a_revision_for_each_object_c155() {
 #[test]
 fn a_namespace_has_no_keys_of_a_cluster_with_a_longer_prefix_c155() {
     let mut scene = Scene::new("undo-nested");
-    scene.write("/registry/namespaces/shop", "k8s\0Active");
-    let before = scene.write("/registry/b.example/namespaces/kube-system", "k8s\0Active");
+    scene.write("/registry/namespaces/shop", ACTIVE);
+    let before = scene.write("/registry/b.example/namespaces/kube-system", ACTIVE);
     let others = ["/registry/other/pods/shop/web", "/registry/b.example/pods/shop/web"];
     let own = "/registry/a.example/carts/shop/one";
     for key in others.into_iter().chain([own]) {
-        scene.write(key, "k8s\0new");
+        scene.write(key, &named_object("new"));
     }
     scene.run(&format!("undo --namespace shop --to {before} --yes"), 0);
     let state = scene.state();
@@ -91,7 +91,7 @@ fn an_unencrypted_object_does_not_return_among_encrypted_ones_unless_it_is_asked
     let mut scene = Scene::new("undo-unencrypted");
     let [secret, pod] = ["/registry/secrets/shop/old", "/registry/pods/shop/web"];
     let removals = [secret, pod].map(|key| {
-        scene.write(key, "k8s\0plain");
+        scene.write(key, &named_object("plain"));
         scene.client.remove(key.as_bytes()).expect("removed");
         scene.client.history().expect("a status").revision
     });
@@ -102,7 +102,7 @@ fn an_unencrypted_object_does_not_return_among_encrypted_ones_unless_it_is_asked
     let state = scene.state();
     assert!(state.contains_key(pod) && !state.contains_key(secret), "{state:?}");
     scene.run(&format!("undo {} --any-encryption-key --yes", removals[0]), 0);
-    assert_eq!(scene.state()[secret], "k8s\0plain");
+    assert_eq!(scene.state()[secret], named_object("plain"));
 }
 
 #[test]

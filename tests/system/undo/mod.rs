@@ -1,6 +1,7 @@
 //! `raftkv undo`, the timeline and restores to an earlier revision, with real processes.
 
 mod backups;
+mod encodings;
 mod kubernetes;
 
 use std::collections::BTreeMap;
@@ -21,6 +22,15 @@ use testkit::wait_for;
 
 use crate::backup::restore_with;
 use crate::harness::{Cluster, LONG, Setup, raftkv, succeeded, text, wait_until};
+
+/// A namespace of Kubernetes, before and during its deletion.
+const ACTIVE: &str = r#"{"apiVersion":"v1","kind":"Namespace","status":{"phase":"Active"}}"#;
+const TERMINATING: &str = r#"{"apiVersion":"v1","kind":"Namespace","status":{"phase":"Terminating"}}"#;
+
+/// An object of Kubernetes that has only a name.
+fn named_object(name: &str) -> String {
+    json!({ "apiVersion": "v1", "metadata": { "name": name } }).to_string()
+}
 
 /// A cluster of one node with history.
 struct Scene {
@@ -447,7 +457,7 @@ fn a_plan_is_not_continued_for_another_backup_or_another_deletion_c158() {
     let mut scene = Scene::new("undo-other-source");
     let namespace = "/registry/namespaces/shop";
     for key in [namespace, "/registry/pods/shop/web"] {
-        scene.write(key, "k8s\0Active");
+        scene.write(key, ACTIVE);
     }
     scene.run("snapshot save b.snap", 0);
     scene.run("remove --prefix /registry/", 0);
@@ -502,21 +512,21 @@ fn a_log_says_that_it_begins_after_the_revision_that_was_asked_for_c153() {
 fn a_plan_is_not_continued_if_a_gap_may_hide_another_deletion_c158() {
     let mut scene = Scene::new("undo-hidden-deletion");
     let keys = ["/registry/namespaces/shop", "/registry/secrets/shop/login"].map(str::to_owned);
-    scene.write_all(&keys, "k8s\0first", Ttl::Forever);
+    scene.write_all(&keys, &named_object("first"), Ttl::Forever);
     scene.run("remove --prefix /registry/", 0);
     let mut admin = scene.confine("other/");
     let undo = "undo --namespace shop --yes";
     scene.interrupt(undo);
     admin.admin().grant("default", Rights::WRITE, b"").expect("granted");
 
-    scene.write_all(&keys, "k8s\0second", Ttl::Forever);
+    scene.write_all(&keys, &named_object("second"), Ttl::Forever);
     scene.run("remove --prefix /registry/", 0);
     let last = scene.write("other/key", "v");
     admin.change_history(HistoryAction::Compact(last)).expect("compacted");
     assert!(scene.run(undo, 4).contains("no longer shows whether `shop` was deleted again"));
     assert_eq!(scene.listing(), "other/key=v");
     scene.run(&format!("{undo} --continue"), 0);
-    assert_eq!(scene.state()[&keys[1]], "k8s\0first");
+    assert_eq!(scene.state()[&keys[1]], named_object("first"));
 }
 
 #[test]
@@ -527,9 +537,9 @@ fn the_undo_of_a_deletion_loses_no_update_that_was_made_during_it_c154() {
         format!(r#"{{"apiVersion":"v1","metadata":{{{metadata}}},"data":"{data}","status":"{status}"}}"#)
     };
     let mark = r#""deletionTimestamp":"2027-01-31T14:05:12Z""#;
-    scene.write("/registry/namespaces/shop", "k8s\0Active");
+    scene.write("/registry/namespaces/shop", ACTIVE);
     scene.write_all(&["rotated", "stopped", "late", "encrypted"].map(key), &object("", "old", "up"), Ttl::Forever);
-    scene.write("/registry/namespaces/shop", "k8s\0\x0a\x0bTerminating");
+    scene.write("/registry/namespaces/shop", TERMINATING);
     scene.write(&key("rotated"), &object("", "new", "up"));
     scene.write(&key("stopped"), &object(mark, "old", "down"));
     scene.write(&key("late"), &object(mark, "new", "up"));

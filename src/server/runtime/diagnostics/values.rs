@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use diagnostics::{ObjectText, Text, ValueForm, ValuePart};
 use engine::service::Refusal;
 use kv::Pinned;
-use notation::{Object, Secrets};
+use notation::{Object, Secrets, uncompressed};
 use protocol::Index;
 use protocol::reply::Reason;
 use protocol::watch::Happened;
@@ -14,7 +14,7 @@ use crate::limits::diagnostics::PAGE_BYTES;
 
 /// The length of a value's start.
 pub(super) const SHOWN_BYTES: usize = 16 * 1024;
-/// An object with more fields is shown as it is stored, because its tree could exhaust the node's memory.
+/// An object with more fields is shown as bytes, because its tree could exhaust the node's memory.
 const OBJECT_FIELDS_MAX: usize = 8 * 1024;
 const HIDDEN: &[u8] = b"(hidden: this may be a Secret, and is too large or too damaged to be decoded here)";
 
@@ -28,12 +28,26 @@ struct Lines<'a> {
 impl Lines<'_> {
     /// Returns `None` if the value is no such object.
     fn of(value: &[u8]) -> Option<Lines<'_>> {
-        let Some(object) = Object::decode_at_most(value, OBJECT_FIELDS_MAX) else {
-            return Object::may_be_secret(value).then(|| Lines { shown: HIDDEN.into(), revealed: Some(value.into()) });
-        };
+        let Some(object) = Object::decode_at_most(value, OBJECT_FIELDS_MAX) else { return Lines::undecoded(value) };
         let text = |secrets| Cow::Owned(object.text(secrets).trim_end().into());
         let revealed = object.is("", "Secret").then(|| text(Secrets::Shown));
         Some(Lines { shown: text(Secrets::Hidden), revealed })
+    }
+
+    /// Returns `None` if the stored bytes are all that there is to show.
+    fn undecoded(value: &[u8]) -> Option<Lines<'_>> {
+        let bytes = match uncompressed(value) {
+            Ok(bytes) => bytes,
+            Err(opaque) => {
+                let shown = format!("(hidden: this may be a Secret, and is {opaque})").into_bytes();
+                return Some(Lines { shown: shown.into(), revealed: Some(value.into()) });
+            }
+        };
+        if Object::may_be_secret(&bytes) {
+            return Some(Lines { shown: HIDDEN.into(), revealed: Some(bytes) });
+        }
+        let was_compressed = *bytes != *value;
+        was_compressed.then_some(Lines { shown: bytes, revealed: None })
     }
 }
 

@@ -7,7 +7,7 @@ use notation::{Limits, Millis, Notation, Object, Peers, Point, Secrets, Size};
 
 /// Passes the input to each parser. A value that can be printed must then be read back unchanged.
 pub fn values(data: &[u8]) {
-    let _ = notation::encryption_key(data);
+    let _ = (Object::read(data), Object::may_be_secret(data));
     if let Some(object) = Object::decode(data) {
         let _ = object.text(Secrets::Hidden);
         return;

@@ -1,6 +1,6 @@
 //! Values as `history show` and `history diff` print them for people (C-159).
 
-use notation::{Object, Secrets, encryption_key};
+use notation::{Object, Opaque, Secrets};
 
 use crate::args::{Globals, Output};
 use crate::{output, text};
@@ -27,11 +27,14 @@ impl SecretWarning<'_> {
     }
 }
 
-/// Returns the lines of an object of Kubernetes, or one line for an encrypted one or a damaged Secret. Other values
-/// have none.
+/// Returns the lines of an object of Kubernetes, or one line for a damaged Secret and for an object that cannot be
+/// decrypted or decompressed. Other values have none.
 pub(super) fn object(value: &[u8], secrets: Secrets) -> Option<String> {
-    if let Some(key) = encryption_key(value) {
-        return Some(format!("{} bytes, encrypted with {}\n", value.len(), text::excerpt(&key)));
+    match Object::read(value) {
+        Ok(object) => return Some(object.text(secrets)),
+        // The value may be that of any other application.
+        Err(Opaque::UnknownEncoding) => {}
+        Err(opaque) => return Some(format!("{} bytes, {}\n", value.len(), text::excerpt(&opaque.to_string()))),
     }
     match Object::decode(value) {
         Some(object) => Some(object.text(secrets)),

@@ -11,7 +11,7 @@ use protocol::command::Operation;
 use protocol::transaction::{Condition, Step, TransactionBuilder, Ttl};
 
 use super::cluster::Cluster;
-use super::kubernetes::EncryptionKeys;
+use super::kubernetes::Encodings;
 use super::later::LaterChanges;
 use super::plan::{Lifetime, SavedPlan, Write};
 use super::recheck::{self, Containers, Recheck};
@@ -116,14 +116,14 @@ impl<'u, 'a> Applier<'u, 'a> {
         let made = notation::full_time(self.plan.tally.time);
         self.undo.view.note(&format!("continuing the plan of {made}; --replan drops it"));
         let overtaken = self.find_overtaken()?;
-        let Undo { cluster, view, arguments, .. } = self.undo;
-        let mut encryption_keys = EncryptionKeys::default();
+        let Undo { cluster, view, arguments, servers, .. } = self.undo;
+        let mut encodings = Encodings::new(servers);
         self.plan.preview(|write, is_done| {
             if is_done {
                 return Ok(());
             }
             let checked = write.value.as_ref().filter(|_| !arguments.any_encryption_key);
-            if !checked.map_or(Ok(true), |value| encryption_keys.can_read(*cluster, &write.key, value))? {
+            if !checked.map_or(Ok(true), |value| encodings.can_read(*cluster, &write.key, value))? {
                 self.unreadable.insert(write.key.clone());
             }
             view.planned_write(write)
@@ -220,7 +220,7 @@ impl<'u, 'a> Applier<'u, 'a> {
         if !self.plan.tally.is_one_by_one {
             return Ok(());
         }
-        let Containers { terminating, missing } = Containers::of(self.undo.cluster, &mut self.plan)?;
+        let Containers { terminating, missing } = Containers::of(self.undo.cluster, self.undo.servers, &mut self.plan)?;
         for key in missing {
             let remedy = "undo its deletion too, that of a namespace with --namespace";
             self.undo.view.note(&format!("{} is missing, so its objects do not work; {remedy}", text::show(&key)));
@@ -235,7 +235,7 @@ impl<'u, 'a> Applier<'u, 'a> {
             return Ok(0);
         }
         let is_under_way = self.plan.tally.is_under_way;
-        let mut recheck = Recheck::of(&mut self.plan, &BTreeSet::new())?;
+        let mut recheck = Recheck::of(self.undo.servers, &mut self.plan, &BTreeSet::new())?;
         if recheck.is_empty() && !is_under_way {
             return Ok(0);
         }
@@ -245,7 +245,7 @@ impl<'u, 'a> Applier<'u, 'a> {
             self.catch_up()?;
             // A plan without any history has nothing to compare with.
             self.is_uncertain |= self.later.has_gap && self.plan.tally.revision > 0;
-            recheck = Recheck::of(&mut self.plan, &self.later.keys)?;
+            recheck = Recheck::of(self.undo.servers, &mut self.plan, &self.later.keys)?;
         }
         let Undo { cluster, view, selection, .. } = self.undo;
         let mut deleted = recheck.deleted(*cluster, &self.plan.revisions)?;

@@ -2,12 +2,16 @@
 //!
 //! The deletion of a namespace is one revision that marks it as terminating, one or more for each of its objects under
 //! a prefix per resource, and one that removes it. Other namespaces are written in between.
+//!
+//! An object is *opaque* if it is encrypted or cannot be decoded. It may have a deletion mark and owners, and the API
+//! servers may be unable to read it, so the rules make no difference between those two causes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use base::exit_code;
+use base::limits::KEY_BYTES_MAX;
 use client::{Index, Reason};
-use notation::{Object, encryption_key};
+use notation::{Object, Opaque};
 use protocol::keys::prefix_end;
 
 use super::backup::BackupKeys;
@@ -36,6 +40,7 @@ pub(super) const UNMARKED: &str = "the namespace was removed without being marke
     revisions have removed need --to";
 pub(super) const UPDATED: &str = "some objects return with updates that they got during the deletion, also from controllers; --to takes an earlier state";
 const REVERTED_SERVICE: &str = "if a Service has given up a node port or a load balancer, that port may be taken, and that load balancer stays deleted";
+const HIDDEN_MARK: &str = "an object that is encrypted or in an unknown encoding is deleted again if it was marked for deletion, which cannot be seen";
 const NEEDS_OWNER: &str = "an object that has an owner is deleted again, unless that owner exists or returns too";
 const RELEASED_VOLUME: &str = "a claim that is removed, or replaced by an older one, releases its volume, whose data is then lost unless its reclaim policy is Retain";
 const NO_FINALIZERS: &str =
@@ -75,31 +80,104 @@ pub(super) struct Deletion {
 pub(super) struct End {
     pub(super) first: Index,
     pub(super) last: Index,
-    /// The last of those versions that is no removal. It is marked, or encrypted.
+    /// The last of those versions that is no removal. It is marked, or opaque.
     pub(super) last_value: Option<client::Entry>,
     /// Someone else has written the key during the deletion, before the first of those versions.
     pub(super) is_after_update: bool,
 }
 
-/// The encryption keys that current objects have, as far as they were needed. `None` stands for no encryption.
-#[derive(Default)]
-pub(super) struct EncryptionKeys(BTreeMap<Vec<u8>, Survey>);
+/// The roots of the API servers whose keys an undo may change. Every value below them is an object, whatever it begins
+/// with. Elsewhere, an object is known only by its encoding.
+pub(super) struct ApiServers(Vec<Vec<u8>>);
 
-/// The state of a scan for the encryption keys under one prefix.
+/// The encryption keys and unknown encodings that current objects have, as far as they were needed. `None` stands for
+/// an object that can be decoded.
+pub(super) struct Encodings<'a> {
+    servers: &'a ApiServers,
+    by_prefix: BTreeMap<Vec<u8>, Survey>,
+}
+
+/// The state of a scan for the encodings under one prefix.
 struct Survey {
-    found: BTreeSet<Option<String>>,
+    found: BTreeSet<Option<Opaque>>,
     /// The start of the next page, or `None` after the last.
     next: Option<Vec<u8>>,
 }
 
-impl EncryptionKeys {
+impl ApiServers {
+    /// Looks for roots where the command and the default suggest one. A look at every directory of the selection would
+    /// cost other applications a round trip for each of theirs.
+    pub(super) fn of(cluster: &mut dyn Cluster, selection: &Selection) -> Result<ApiServers, Report> {
+        if selection.namespace.is_some() {
+            return Ok(ApiServers(vec![selection.from.clone()]));
+        }
+        let named = [&selection.from[..], b"/"].concat();
+        let mut directories = BTreeSet::new();
+        if selection.from.starts_with(b"/") {
+            directories.extend((1..=named.len()).map(|end| &named[..end]).filter(|start| start.ends_with(b"/")));
+        }
+        if ROOT.starts_with(&selection.from) {
+            directories.insert(ROOT);
+        }
+        let mut roots = Vec::new();
+        for directory in directories {
+            let fits_key = directory.len() + SYSTEM_NAMESPACE.len() <= KEY_BYTES_MAX;
+            if fits_key && has_system_namespace(cluster, directory)? {
+                roots.push(directory.to_vec());
+            }
+        }
+        Ok(ApiServers(roots))
+    }
+
+    /// Whether a key is an object of an API server. Its clients resume a watch at a revision, so they could miss all
+    /// but the first of several objects that share one.
+    pub(super) fn is_object(&self, key: &[u8], value: &[u8]) -> bool {
+        Object::has_magic(value) || self.have_key(key) || decode(key, value).is_some()
+    }
+
+    /// Returns the reason why an object cannot be decoded, or `None` if it can or if the value is no object.
+    pub(super) fn opaque(&self, key: &[u8], value: &[u8]) -> Option<Opaque> {
+        let must_be_object = key.starts_with(b"/") && (Object::has_magic(value) || self.have_key(key));
+        if !must_be_object {
+            return None;
+        }
+        Object::read(value).err()
+    }
+
+    /// Whether a key is a Lease object, with which controllers elect their leader.
+    pub(super) fn is_lease(&self, key: &[u8], value: &[u8]) -> bool {
+        match decode(key, value) {
+            Some(object) => object.is("coordination.k8s.io", "Lease"),
+            None => self.is_object(key, value) && key.rsplit(|byte| *byte == b'/').nth(2) == Some(b"leases"),
+        }
+    }
+
+    /// Whether the garbage collector may delete an object.
+    pub(super) fn may_be_collected(&self, key: &[u8], value: &[u8]) -> bool {
+        match decode(key, value) {
+            Some(object) => object.has_metadata("ownerReferences"),
+            None => self.opaque(key, value).is_some(),
+        }
+    }
+
+    /// The path of an object has at least a resource and a name.
+    fn have_key(&self, key: &[u8]) -> bool {
+        self.0.iter().filter_map(|root| key.strip_prefix(&root[..])).any(|path| path.contains(&b'/'))
+    }
+}
+
+impl<'a> Encodings<'a> {
+    pub(super) fn new(servers: &'a ApiServers) -> Encodings<'a> {
+        Encodings { servers, by_prefix: BTreeMap::new() }
+    }
+
     /// Whether the API servers can be expected to read a value. They cannot list a resource, and do not become ready,
-    /// if one of its objects has a key that they no longer have.
+    /// if one of its objects has an encryption key that they no longer have, or an encoding that they do not know.
     pub(super) fn can_read(&mut self, cluster: &mut dyn Cluster, key: &[u8], value: &[u8]) -> Result<bool, Report> {
-        if !key.starts_with(b"/") || !is_object(key, value) {
+        if !key.starts_with(b"/") || !self.servers.is_object(key, value) {
             return Ok(true);
         }
-        let wanted = encryption_key(value);
+        let wanted = self.servers.opaque(key, value);
         // Encryption is configured by resource, so the object's neighbours come first. An API server's prefix may have
         // several segments, but the first of them covers it.
         let slashes: Vec<usize> = (0..key.len()).filter(|at| key[*at] == b'/').collect();
@@ -109,27 +187,29 @@ impl EncryptionKeys {
         let neighbours = self.search(cluster, resource, &wanted)?;
         match wanted {
             _ if neighbours.contains(&wanted) => Ok(true),
-            None => Ok(neighbours.is_empty()),
+            // Only encryption can keep an API server from reading a plain object.
+            None => Ok(!neighbours.iter().any(|found| matches!(found, Some(Opaque::Encrypted(_))))),
             Some(_) => Ok(self.search(cluster, root, &wanted)?.contains(&wanted)),
         }
     }
 
-    /// Scans a prefix until an object has the key `wanted`, and returns all keys that were found there so far.
+    /// Scans a prefix until an object has the encoding `wanted`, and returns all that were found there so far.
     fn search(
         &mut self,
         cluster: &mut dyn Cluster,
         prefix: &[u8],
-        wanted: &Option<String>,
-    ) -> Result<&BTreeSet<Option<String>>, Report> {
+        wanted: &Option<Opaque>,
+    ) -> Result<&BTreeSet<Option<Opaque>>, Report> {
+        let servers = self.servers;
         let unread = || Survey { found: BTreeSet::new(), next: Some(prefix.to_vec()) };
-        let survey = self.0.entry(prefix.to_vec()).or_insert_with(unread);
+        let survey = self.by_prefix.entry(prefix.to_vec()).or_insert_with(unread);
         while let Some(from) = survey.next.take_if(|_| !survey.found.contains(wanted)) {
             let page = match cluster.scan(&from, &prefix_end(prefix)) {
                 Err(error) if error.reason == Reason::Denied => Vec::new(),
                 page => page.map_err(failed)?,
             };
-            let objects = page.iter().filter(|(key, stored)| is_object(key, &stored.entry.value));
-            survey.found.extend(objects.map(|(_, stored)| encryption_key(&stored.entry.value)));
+            let objects = page.iter().filter(|(key, stored)| servers.is_object(key, &stored.entry.value));
+            survey.found.extend(objects.map(|(key, stored)| servers.opaque(key, &stored.entry.value)));
             survey.next = page.last().map(|(last, _)| [&last[..], &[0]].concat());
         }
         Ok(&survey.found)
@@ -147,16 +227,11 @@ impl Roots {
         self.is_root(cluster, &key[..=root.len() + slash])
     }
 
-    /// A root can have the shape of any other path, so it is recognised by the namespace `kube-system`, which cannot be
-    /// deleted.
     pub(super) fn is_root(&mut self, cluster: &mut dyn Cluster, directory: &[u8]) -> Result<bool, Report> {
         if let Some(is_root) = self.0.get(directory) {
             return Ok(*is_root);
         }
-        let is_root = system_namespace(cluster, directory)?.is_some_and(|value| match Object::decode(&value) {
-            Some(object) => object.is("", "Namespace"),
-            None => Object::has_magic(&value),
-        });
+        let is_root = has_system_namespace(cluster, directory)?;
         self.0.insert(directory.to_vec(), is_root);
         Ok(is_root)
     }
@@ -177,7 +252,7 @@ impl BackupRoots {
         let uid = |value: &[u8]| Object::decode(value).and_then(|object| object.uid().map(str::to_owned));
         let mut roots = BTreeMap::new();
         for (root, old) in marks {
-            // An encrypted namespace hides its UID, but is seldom written again.
+            // An opaque namespace hides its UID, but is seldom written again.
             let is_same = |new: Vec<u8>| new == old || uid(&old).is_some_and(|old| uid(&new) == Some(old));
             let is_shared = system_namespace(cluster, &root)?.is_some_and(is_same);
             roots.insert(root, is_shared);
@@ -185,12 +260,22 @@ impl BackupRoots {
         Ok(BackupRoots(roots))
     }
 
-    /// Whether a value of the backup is encrypted, and may be from another Kubernetes cluster.
-    pub(super) fn may_have_foreign_key(&self, key: &[u8], value: &[u8]) -> bool {
-        let is_encrypted = key.starts_with(b"/") && encryption_key(value).is_some();
+    /// Whether a key of the backup may be from another Kubernetes cluster.
+    pub(super) fn may_be_foreign(&self, key: &[u8]) -> bool {
         // Of the roots that a key begins with, the last is the longest.
-        is_encrypted && self.0.iter().rfind(|(root, _)| key.starts_with(root)).is_none_or(|(_, is_shared)| !is_shared)
+        self.0.iter().rfind(|(root, _)| key.starts_with(root)).is_none_or(|(_, is_shared)| !is_shared)
     }
+}
+
+/// A root can have the shape of any other path, so it is recognised by the namespace `kube-system`, which cannot be
+/// deleted. Only text that is no Namespace shows that the key belongs to another application.
+fn has_system_namespace(cluster: &mut dyn Cluster, directory: &[u8]) -> Result<bool, Report> {
+    let Some(value) = system_namespace(cluster, directory)? else { return Ok(false) };
+    let is_text = str::from_utf8(&value).is_ok_and(|text| !text.contains('\0'));
+    Ok(match Object::read(&value) {
+        Ok(object) => object.is("", "Namespace"),
+        Err(_) => Object::has_magic(&value) || !is_text,
+    })
 }
 
 /// Reads the value of `kube-system` under a root, if the user may.
@@ -255,20 +340,6 @@ pub(super) fn containers(key: &[u8]) -> Vec<(Vec<u8>, &[u8])> {
     containers
 }
 
-/// Whether a key is an object of an API server. Its clients resume a watch at a revision, so they could miss all but
-/// the first of several objects that share one.
-pub(super) fn is_object(key: &[u8], value: &[u8]) -> bool {
-    Object::has_magic(value) || decode(key, value).is_some()
-}
-
-/// Whether a key is a Lease object, with which controllers elect their leader.
-pub(super) fn is_lease(key: &[u8], value: &[u8]) -> bool {
-    match decode(key, value) {
-        Some(object) => object.is("coordination.k8s.io", "Lease"),
-        None => Object::has_magic(value) && key.rsplit(|byte| *byte == b'/').nth(2) == Some(b"leases"),
-    }
-}
-
 /// Whether an object is marked for deletion, and waits only for its finalizers or its grace period.
 pub(super) fn is_marked(key: &[u8], value: &[u8]) -> bool {
     let is_namespace = key.starts_with(b"/") && key.rsplit(|byte| *byte == b'/').nth(1) == Some(b"namespaces");
@@ -303,11 +374,12 @@ pub(super) fn before_marks(
     }
 }
 
-/// Whether someone has changed an object after its mark, so that its value from before the mark would lose that change.
+/// Whether someone may have changed an object after its mark, so that its value from before would lose that change.
 /// Controllers change the metadata and the status of a marked object, and the spec of a namespace has only finalizers.
 pub(super) fn is_updated_after_mark(key: &[u8], unmarked: &[u8], marked: &[u8]) -> bool {
-    let objects = decode(key, unmarked).zip(decode(key, marked));
-    objects.is_some_and(|(old, new)| !new.is("", "Namespace") && new.has_other_contents_than(&old))
+    // An opaque value cannot be compared, and may itself have the mark.
+    let (Some(old), Some(new)) = (decode(key, unmarked), decode(key, marked)) else { return true };
+    !new.is("", "Namespace") && new.has_other_contents_than(&old)
 }
 
 /// Finds the last marks and removal of each key in the revisions of a namespace's deletion. They are all that the
@@ -324,8 +396,8 @@ pub(super) fn ends_of(
         if revision <= after || revision > up_to {
             return revision > after;
         }
-        // A controller would delete an encrypted value that is a mark, and an earlier value would lose an update.
-        let may_be_mark = |entry: &client::Entry| entry.version > 1 && encryption_key(&entry.value).is_some();
+        // A controller would delete an opaque value that is a mark, and an earlier value would lose an update.
+        let may_be_mark = |entry: &client::Entry| entry.version > 1 && Object::read(&entry.value).is_err();
         if entry.as_ref().is_some_and(|entry| !is_marked(key, &entry.value) && !may_be_mark(entry)) {
             end.iter_mut().for_each(|end| end.is_after_update = true);
             return end.is_none();
@@ -341,26 +413,18 @@ pub(super) fn ends_of(
 
 /// Names the things that do not return with an object. `is_namespace` says that its whole namespace returns.
 pub(super) fn caveats(value: &[u8], is_namespace: bool) -> Vec<&'static str> {
-    let object = Object::decode(value);
+    let object = Object::read(value).ok();
     let is = |group, kind| object.as_ref().is_some_and(|object| object.is(group, kind));
     let has_owner = object.as_ref().is_some_and(|object| object.has_metadata("ownerReferences"));
     let alone = [
         (has_owner, NEEDS_OWNER),
         (is("", "Namespace"), "a namespace's objects were removed by earlier revisions; --namespace brings back both"),
-        (
-            encryption_key(value).is_some(),
-            "an encrypted object is deleted again if it was marked for deletion, which cannot be seen",
-        ),
+        (object.is_none(), HIDDEN_MARK),
     ];
     let of_kind = CAVEATS.iter().filter(|(group, kind, _)| is(group, kind)).map(|(.., caveat)| *caveat);
     of_kind
         .chain(alone.into_iter().filter(|(applies, _)| *applies && !is_namespace).map(|(_, caveat)| caveat))
         .collect()
-}
-
-/// Whether the garbage collector may delete an object. Encryption hides its owners and its deletion mark.
-pub(super) fn may_be_collected(key: &[u8], value: &[u8]) -> bool {
-    encryption_key(value).is_some() || decode(key, value).is_some_and(|object| object.has_metadata("ownerReferences"))
 }
 
 /// Names what follows when an existing object gets the value `wanted`, or is removed, without the API server.
@@ -385,7 +449,10 @@ pub(super) fn caveats_of_existing(value: &[u8], wanted: Option<&[u8]>) -> Vec<&'
 
 /// An API server's keys begin with a slash. Other clients may store manifests too, but no controller acts on those.
 pub(super) fn decode(key: &[u8], value: &[u8]) -> Option<Object> {
-    key.starts_with(b"/").then(|| Object::decode(value)).flatten()
+    if !key.starts_with(b"/") {
+        return None;
+    }
+    Object::read(value).ok()
 }
 
 pub(super) fn key_of(selection: &Selection, name: &str) -> Vec<u8> {
@@ -420,9 +487,9 @@ pub(super) fn last_deletion(
     // The revision of the version after the one that is being looked at.
     let mut next: Option<Index> = None;
     let mut has_beginning = false;
-    let mut is_encrypted = false;
+    let mut opaque: Option<Opaque> = None;
     let mut visit = |_: usize, revision: Index, entry: Option<client::Entry>| {
-        is_encrypted = entry.as_ref().is_some_and(|entry| encryption_key(&entry.value).is_some());
+        opaque = entry.as_ref().and_then(|entry| Object::read(&entry.value).err());
         let is_deleted = entry.as_ref().is_none_or(|entry| is_marked(&key, &entry.value));
         match &mut deletion {
             Some(deletion) if is_deleted => {
@@ -437,13 +504,15 @@ pub(super) fn last_deletion(
             }
             None => next = Some(revision),
         }
-        !has_beginning && !is_encrypted
+        !has_beginning && opaque.is_none()
     };
     cluster.versions(&[&key[..]], &mut visit).map_err(|error| Report::of(&error, &text::name(&key)))?;
-    if is_encrypted {
+    if let Some(opaque) = opaque {
         let hint =
             format!("`raftkv history {}` shows when it changed; name a time before that with --to", text::name(&key));
-        return Err(Report::usage("the namespace is encrypted, so its deletion cannot be recognised").with_hint(&hint));
+        let what =
+            format!("the namespace is {}, so its deletion cannot be recognised", text::excerpt(&opaque.to_string()));
+        return Err(Report::usage(what).with_hint(&hint));
     }
     let hint = "--backup finds the deletion in an archive, --from reads a backup, and --to names a time in the history";
     match deletion {

@@ -87,7 +87,7 @@ pub struct UndoArgs {
     /// Also write keys with a lease or a TTL, and Lease objects of Kubernetes; a lock may get two holders
     #[arg(long)]
     leased: bool,
-    /// Also write objects of Kubernetes whose encryption key no current object has
+    /// Also write objects of Kubernetes whose encryption key or unknown encoding no current object has
     #[arg(long)]
     any_encryption_key: bool,
     /// List all that would be done, and change nothing
@@ -129,6 +129,7 @@ struct Undo<'a> {
     view: View<'a>,
     arguments: &'a UndoArgs,
     selection: &'a Selection,
+    servers: &'a kubernetes::ApiServers,
 }
 
 impl FromStr for Revisions {
@@ -234,7 +235,8 @@ fn undo(
     let history = cluster.history().map_err(|error| Report::of(&error, "history"))?;
     let origin = Origin::of(cluster, arguments, selection)?;
     let paths = PlanPaths::of(arguments.plan.as_deref(), &origin);
-    let mut undo = Undo { cluster, view: View::new(console, arguments.dry_run), arguments, selection };
+    let servers = &kubernetes::ApiServers::of(cluster, selection)?;
+    let mut undo = Undo { cluster, view: View::new(console, arguments.dry_run), arguments, selection, servers };
     match SavedPlan::open(&paths)? {
         Some(plan) if !arguments.replan => undo.continue_plan(plan, &origin),
         None if arguments.continues => {

@@ -72,7 +72,7 @@ struct Comparison {
 impl<'u, 'a> Planner<'u, 'a> {
     pub(super) fn new(undo: &'u mut Undo<'a>, mut spool: Spool) -> Result<Self, Report> {
         spool.totals.is_one_by_one = undo.selection.namespace.is_some();
-        let rules = Rules::new(undo.cluster, undo.arguments)?;
+        let rules = Rules::new(undo.cluster, undo.arguments, undo.servers)?;
         Ok(Self {
             rules,
             undo,
@@ -421,7 +421,8 @@ impl<'u, 'a> Planner<'u, 'a> {
         // An object that an earlier undo has brought back is no safer than one that this undo writes.
         let newest = if is_superseded { &current } else { &present };
         let has_returned = newest.as_ref().zip(wanted.as_ref()).is_some_and(|(Stored { entry, .. }, wanted)| {
-            let is_live = || kubernetes::is_object(key, &entry.value) && !kubernetes::is_marked(key, &entry.value);
+            let is_live =
+                || self.undo.servers.is_object(key, &entry.value) && !kubernetes::is_marked(key, &entry.value);
             entry.revision != wanted.revision && is_live()
         });
         if has_returned && is_back(newest) && self.selects(key)? {
@@ -433,10 +434,10 @@ impl<'u, 'a> Planner<'u, 'a> {
         if is_superseded && is_back(&current) {
             return self.spool.push_back(key, current, now_ms);
         }
-        let Undo { cluster, view, selection, .. } = self.undo;
+        let Undo { cluster, view, selection, servers, .. } = self.undo;
         let old = wanted.as_ref().map(|wanted| &wanted.value);
         let new = present.as_ref().map(|present| &present.entry.value);
-        let is_object = old.into_iter().chain(new).any(|value| kubernetes::is_object(key, value));
+        let is_object = old.into_iter().chain(new).any(|value| servers.is_object(key, value));
         let write = match changed_at {
             Some(revision) => Err(Skip::ChangedSince(revision)),
             None => self.rules.write(*cluster, key, wanted, present.as_ref())?,

@@ -9,7 +9,7 @@ use std::time::Duration;
 use client::{Entry, Index, Reason};
 
 use super::cluster::{Cluster, READS_MAX};
-use super::kubernetes;
+use super::kubernetes::{self, ApiServers};
 use super::plan::SavedPlan;
 use crate::output::report::Report;
 use crate::text;
@@ -44,7 +44,11 @@ struct Written {
 impl Recheck {
     /// Collects the objects of a plan that a controller has a reason to delete, and the keys of `changed` that the plan
     /// does not remove.
-    pub(super) fn of(plan: &mut SavedPlan, changed: &BTreeSet<Vec<u8>>) -> Result<Recheck, Report> {
+    pub(super) fn of(
+        servers: &ApiServers,
+        plan: &mut SavedPlan,
+        changed: &BTreeSet<Vec<u8>>,
+    ) -> Result<Recheck, Report> {
         let is_under_way = plan.tally.is_under_way;
         // A missing key has no value to be recognised by, but an API server's keys begin with a slash.
         let may_be_objects = changed.iter().filter(|key| key.starts_with(b"/"));
@@ -54,9 +58,7 @@ impl Recheck {
                 objects.remove(&write.key);
                 return Ok(());
             };
-            if is_under_way && kubernetes::is_object(&write.key, value)
-                || kubernetes::may_be_collected(&write.key, value)
-            {
+            if is_under_way && servers.is_object(&write.key, value) || servers.may_be_collected(&write.key, value) {
                 let checksum = protocol::Entry::checksum(value);
                 let is_marked = kubernetes::is_marked(&write.key, value);
                 objects.insert(write.key.clone(), Some(Written { expected: write.expected, checksum, is_marked }));
@@ -87,10 +89,14 @@ impl Recheck {
 }
 
 impl Containers {
-    pub(super) fn of(cluster: &mut dyn Cluster, plan: &mut SavedPlan) -> Result<Containers, Report> {
+    pub(super) fn of(
+        cluster: &mut dyn Cluster,
+        servers: &ApiServers,
+        plan: &mut SavedPlan,
+    ) -> Result<Containers, Report> {
         let mut possible = PossibleContainers::default();
         plan.preview(|write, _| {
-            if write.value.as_ref().is_some_and(|value| kubernetes::is_object(&write.key, value)) {
+            if write.value.as_ref().is_some_and(|value| servers.is_object(&write.key, value)) {
                 possible.add(&write.key);
             }
             Ok(())

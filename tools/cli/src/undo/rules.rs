@@ -6,7 +6,7 @@ use client::{Expiry, Index, SessionId};
 use protocol::locks::LockKey;
 
 use super::cluster::{Cluster, Stored};
-use super::kubernetes::{self, BackupRoots, EncryptionKeys};
+use super::kubernetes::{self, ApiServers, BackupRoots, Encodings};
 use super::plan::{Lifetime, Write};
 use super::{UndoArgs, failed};
 use crate::output::report::Report;
@@ -37,8 +37,9 @@ pub(super) enum Skip {
     Expired,
     /// The object was marked for deletion, and cannot return as it was before.
     Marked,
-    /// This revision has updated an object that was marked for deletion, or encryption hides whether it was.
+    /// This revision has updated an object that was marked for deletion, or an opaque value hides whether it was.
     UpdatedInDeletion(Index),
+    /// The API servers may lack the value's encryption key, or not know its encoding.
     RetiredEncryptionKey,
     /// The value is from the backup of another Kubernetes cluster, whose encryption key may only have the same name.
     ForeignEncryptionKey,
@@ -64,7 +65,8 @@ pub(super) struct Rules<'a> {
     live_leases: BTreeSet<SessionId>,
     /// The leases by name, once a key has needed them. An error means that the user may not list them.
     named_leases: Option<Result<BTreeMap<u64, SessionId>, Report>>,
-    encryption_keys: EncryptionKeys,
+    servers: &'a ApiServers,
+    encodings: Encodings<'a>,
     /// Set if the values are from the backup of another store, and their encryption keys have to be checked.
     pub(super) backup_roots: Option<BackupRoots>,
     /// `--leased` has permitted a write to a key that may be a lock.
@@ -72,13 +74,18 @@ pub(super) struct Rules<'a> {
 }
 
 impl<'a> Rules<'a> {
-    pub(super) fn new(cluster: &mut dyn Cluster, arguments: &'a UndoArgs) -> Result<Rules<'a>, Report> {
+    pub(super) fn new(
+        cluster: &mut dyn Cluster,
+        arguments: &'a UndoArgs,
+        servers: &'a ApiServers,
+    ) -> Result<Rules<'a>, Report> {
         let live_leases = if arguments.leased { cluster.leases().map_err(failed)? } else { Vec::new() };
         Ok(Rules {
             arguments,
             live_leases: live_leases.into_iter().collect(),
             named_leases: None,
-            encryption_keys: EncryptionKeys::default(),
+            servers,
+            encodings: Encodings::new(servers),
             backup_roots: None,
             risks_two_holders: false,
         })
@@ -110,10 +117,11 @@ impl<'a> Rules<'a> {
             }
             wanted.value = unmarked;
         }
-        if !self.arguments.any_encryption_key && !self.encryption_keys.can_read(cluster, key, &wanted.value)? {
+        if !self.arguments.any_encryption_key && !self.encodings.can_read(cluster, key, &wanted.value)? {
             return Ok(Err(Skip::RetiredEncryptionKey));
         }
-        if self.backup_roots.as_ref().is_some_and(|roots| roots.may_have_foreign_key(key, &wanted.value)) {
+        let may_be_foreign = self.backup_roots.as_ref().is_some_and(|roots| roots.may_be_foreign(key));
+        if may_be_foreign && self.servers.opaque(key, &wanted.value).is_some() {
             return Ok(Err(Skip::ForeignEncryptionKey));
         }
         Ok(Ok(Write {
@@ -150,7 +158,7 @@ impl<'a> Rules<'a> {
             }
             (None, _) => Lifetime::Forever,
         };
-        let is_lease_object = present.is_some_and(|present| kubernetes::is_lease(key, &present.entry.value));
+        let is_lease_object = present.is_some_and(|present| self.servers.is_lease(key, &present.entry.value));
         let may_have_holder = new != Expiry::Never || is_lease_object;
         // The other forms bring a key back only if nobody has taken it since the mistake.
         let may_have_had_holder = old != Expiry::Never && self.arguments.overwrites();
@@ -190,9 +198,10 @@ impl Skip {
             Skip::LeaseEnded => ("lease_ended", "its lease has ended"),
             Skip::Expired => ("expired", "its time to live has passed"),
             Skip::Marked => ("marked_for_deletion", "it was marked for deletion; name an earlier state"),
-            Skip::RetiredEncryptionKey => {
-                ("retired_encryption_key", "no current object is encrypted as it is; see --any-encryption-key")
-            }
+            Skip::RetiredEncryptionKey => (
+                "retired_encryption_key",
+                "no current object is encrypted or encoded as it is; see --any-encryption-key",
+            ),
             Skip::ForeignEncryptionKey => {
                 ("foreign_encryption_key", "another Kubernetes cluster may have encrypted it; see --any-encryption-key")
             }
