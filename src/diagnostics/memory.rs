@@ -15,14 +15,16 @@ pub struct MemoryMeter {
     statm: fs::File,
     /// The limit is RLIMIT_DATA, which counts what is mapped instead of what is resident.
     counts_mappings: bool,
+    /// The size of the system's pages, in which `statm` counts.
+    page_bytes: u64,
 }
 
 impl MemoryMeter {
     /// Returns `None` without `/proc`.
     #[allow(clippy::disallowed_types, reason = "see the type")]
-    pub fn open() -> Option<MemoryMeter> {
+    pub fn open(page_bytes: u64) -> Option<MemoryMeter> {
         let counts_mappings = data_limit(Path::new("/")).is_some_and(|limit| Some(limit) == memory_limit());
-        Some(MemoryMeter { statm: fs::File::open("/proc/self/statm").ok()?, counts_mappings })
+        Some(MemoryMeter { statm: fs::File::open("/proc/self/statm").ok()?, counts_mappings, page_bytes })
     }
 
     /// Whether memory counts as used for as long as it is mapped, even if its pages were returned to the system.
@@ -36,7 +38,7 @@ impl MemoryMeter {
         let length = self.statm.read_at(&mut text, 0).ok()?;
         let mut pages = str::from_utf8(&text[..length]).ok()?.split_whitespace().map(|pages| pages.parse::<u64>().ok());
         let (resident, of_files, mapped) = (pages.nth(1)??, pages.next()??, pages.nth(2)??);
-        let page = rustix::param::page_size() as u64;
+        let page = self.page_bytes;
         let anonymous = resident.saturating_sub(of_files) * page;
         Some(if self.counts_mappings { anonymous.max((mapped * page).saturating_sub(STACK_BYTES)) } else { anonymous })
     }

@@ -10,6 +10,7 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 
+use base::disk::system_page_bytes;
 use base::time::{Span, Time};
 use rustix::event::epoll;
 use rustix::io::retry_on_intr;
@@ -132,11 +133,23 @@ pub fn restart() -> io::Error {
         Err(error) => return error,
     };
     // The first argument decides whether the program acts as etcd, and `ps` shows the name of the link that was executed.
-    let link = Path::new(OsStr::from_bytes(rustix::param::linux_execfn().to_bytes()));
+    let link = executed_path().unwrap_or(&program);
     let is_same = link.canonicalize().is_ok_and(|target| target == program);
     let mut arguments = std::env::args_os();
     let name = arguments.next().unwrap_or_default();
     std::process::Command::new(if is_same { link } else { &program }).arg0(name).args(arguments).exec()
+}
+
+/// Returns the path by which the program was executed, with its links unresolved.
+fn executed_path() -> Option<&'static Path> {
+    // SAFETY: the call reads a value that the C library has stored at the start of the process.
+    let address = unsafe { libc::getauxval(libc::AT_EXECFN) };
+    if address == 0 {
+        return None;
+    }
+    // SAFETY: the kernel has put a string with a final zero at this address, above the first stack, where it stays.
+    let path = unsafe { CStr::from_ptr(std::ptr::with_exposed_provenance(address as usize)) };
+    Some(Path::new(OsStr::from_bytes(path.to_bytes())))
 }
 
 /// Returns milliseconds since the Unix epoch, for dates and for the timestamps of Raft entries (C-25). Timeouts use [`now`] instead.
@@ -159,7 +172,7 @@ pub fn cpu_time() -> [Span; 2] {
 /// Returns the virtual and the resident size of this process.
 pub fn memory_bytes() -> Option<[u64; 2]> {
     let text = std::fs::read_to_string("/proc/self/statm").ok()?;
-    let mut sizes = text.split(' ').map(|pages| Some(pages.parse::<u64>().ok()? * rustix::param::page_size() as u64));
+    let mut sizes = text.split(' ').map(|pages| Some(pages.parse::<u64>().ok()? * system_page_bytes() as u64));
     Some([sizes.next()??, sizes.next()??])
 }
 
@@ -179,6 +192,9 @@ pub fn random() -> io::Result<u64> {
 
 /// Disables core dumps, including those piped to a collector, and prevents debuggers of the same user from attaching.
 pub fn forbid_core_dumps() -> std::io::Result<()> {
+    // Before Linux 6.4, rustix finds the vDSO through `/proc/self/auxv`, which only root can open from here on. Without
+    // the vDSO, each reading of the clock would be a system call.
+    now();
     Ok(rustix::process::set_dumpable_behavior(rustix::process::DumpableBehavior::NotDumpable)?)
 }
 

@@ -37,6 +37,7 @@ mod members;
 mod memory;
 mod names;
 mod newer_formats;
+mod old_kernel;
 mod operators;
 mod pair;
 mod paths;

@@ -17,6 +17,13 @@ use crate::seccomp;
 /// Pages compared by one read.
 const COMPARED_PAGES: u64 = 64;
 
+/// The size of the system's pages. It is 16 or 64 KiB on some ARM machines.
+pub fn system_page_bytes() -> usize {
+    // SAFETY: the call reads a value that the C library has stored at the start of the process.
+    let bytes = unsafe { libc::sysconf(libc::_SC_PAGESIZE) };
+    usize::try_from(bytes).expect("Linux passes the page size to every program")
+}
+
 /// Drops the file's clean, unmapped pages from the cache, up to `end` if that is given.
 pub(super) fn uncache(file: &File, end: Option<NonZeroU64>) {
     if let Err(error) = fadvise(file, 0, end, Advice::DontNeed) {
@@ -63,8 +70,8 @@ fn resident_pages(file: &File) -> io::Result<Vec<bool>> {
     }
     let map = memmap2::MmapOptions::new().map_raw_read_only(file)?;
     let len = map.len();
-    // `mincore` counts in the system's pages, which have 16 or 64 KiB on some ARM machines.
-    let system_page_bytes = rustix::param::page_size();
+    // `mincore` counts in the system's pages.
+    let system_page_bytes = system_page_bytes();
     let mut pages = vec![0u8; len.div_ceil(system_page_bytes)];
     // SAFETY: the range is one whole mapping and `pages` has a byte for each of its pages.
     if unsafe { libc::mincore(map.as_mut_ptr().cast(), len, pages.as_mut_ptr()) } != 0 {

@@ -26,6 +26,7 @@ mod restart_files;
 mod temporary;
 mod virtual_disk;
 
+pub use cache::system_page_bytes;
 pub use pages::Pages;
 pub use real::{syncs_completed, thread_bytes_written};
 pub use reserve::{DiskReserve, is_full, is_unreadable};

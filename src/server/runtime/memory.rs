@@ -67,7 +67,7 @@ struct Watcher {
 pub(super) fn spawn(budgets: Budgets) -> io::Result<()> {
     pool::on_out_of_memory(exit_out_of_memory);
     LIMIT.store(budgets.memory, Ordering::Relaxed);
-    let meter = MemoryMeter::open();
+    let meter = MemoryMeter::open(base::disk::system_page_bytes() as u64);
     limit_allocator(budgets.memory, meter.as_ref());
     let mut watcher = Watcher { meter, ..Watcher::default() };
     let run = move || loop {

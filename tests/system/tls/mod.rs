@@ -26,11 +26,16 @@ use pki::Identity;
 /// Prepares a cluster whose nodes and client have certificates from the CA `ca`, without starting it.
 pub fn prepare(name: &str, size: usize, ca: &Identity, flags: &[&str]) -> Cluster {
     let mut cluster = Cluster::prepare(name, size, Setup::default());
-    (0..size).for_each(|node| ca.node().install(&cluster.dir, node, &ca.pem));
-    ca.client().install(&cluster.dir, "client", &ca.pem);
-    cluster.client_flags = file_flags(&cluster, "client");
-    set_flags(&mut cluster, flags);
+    install(&mut cluster, ca, flags);
     cluster
+}
+
+/// Gives the nodes and the client of a cluster their certificates, and the flags that name them.
+pub fn install(cluster: &mut Cluster, ca: &Identity, flags: &[&str]) {
+    (0..cluster.size).for_each(|node| ca.node().install(&cluster.dir, node, &ca.pem));
+    ca.client().install(&cluster.dir, "client", &ca.pem);
+    cluster.client_flags = file_flags(cluster, "client");
+    set_flags(cluster, flags);
 }
 
 fn start(mut cluster: Cluster) -> Cluster {
@@ -78,7 +83,7 @@ fn plain(address: &str) -> TcpStream {
 }
 
 /// Opens a TLS connection. The handshake happens on the first read or write.
-fn secure(address: &str, ca: &Identity, own: Option<&Identity>) -> StreamOwned<ClientConnection, TcpStream> {
+pub fn secure(address: &str, ca: &Identity, own: Option<&Identity>) -> StreamOwned<ClientConnection, TcpStream> {
     let connection = ClientConnection::new(pki::client_config(ca, own), "localhost".try_into().expect("a name"));
     StreamOwned::new(connection.expect("a connection"), plain(address))
 }
@@ -111,7 +116,7 @@ fn ping(mut stream: impl Read + Write) -> io::Result<String> {
 }
 
 /// Sends an HTTP GET and returns the whole response. Over TLS this fails if the server sends no `close_notify`.
-fn get(mut stream: impl Read + Write, path: &str) -> io::Result<String> {
+pub fn get(mut stream: impl Read + Write, path: &str) -> io::Result<String> {
     stream.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes())?;
     io::read_to_string(stream)
 }
