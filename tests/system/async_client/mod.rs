@@ -7,6 +7,7 @@ mod clean_up;
 mod contention;
 mod coordination;
 mod errors;
+mod expiries;
 mod health;
 mod jobs;
 mod mirrors;

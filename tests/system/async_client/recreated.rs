@@ -126,6 +126,31 @@ fn a_lock_of_the_old_cluster_is_not_held_beside_its_namesake_c365() -> Result<()
 }
 
 #[test]
+fn no_commit_attaches_a_key_to_the_namesake_of_an_old_lease_c365() -> Result<(), Error> {
+    let mut cluster = Cluster::start("recreated-attached", 1);
+    let old = wait(connect_with(&cluster, &cluster.endpoints(), LONG).0.lease(HOUR))?;
+    recreate(&mut cluster);
+    let (kv, _) = connect_with(&cluster, &cluster.endpoints(), LONG);
+    let new = wait(kv.lease(HOUR))?;
+    assert_eq!(old.id(), new.id());
+    wait(kv.queue("work").push(""))?;
+    let job = wait(kv.queue("work").claim(&new))?;
+    let attach = || kv.transaction().update("key", "").lease(&old);
+    let modify = kv.modify(["key"], |draft| {
+        draft.update("key", "");
+        draft.set_lease("key", &old);
+        Ok::<_, Error>(())
+    });
+    for error in
+        [wait(attach().set_lease("key", &new)).err(), wait(job.finish_with(attach())).err(), wait(modify).err()]
+    {
+        assert_eq!(error.expect("the lease is lost").reason, Reason::SessionExpired);
+    }
+    assert_eq!(wait(kv.get("key"))?, None);
+    Ok(())
+}
+
+#[test]
 fn a_scan_of_a_revision_does_not_go_on_in_another_cluster_c365() -> Result<(), Error> {
     fn fill(client: &mut Client, byte: u8) -> Result<Index, Error> {
         client.change_history(HistoryAction::On)?;

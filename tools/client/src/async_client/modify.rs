@@ -1,6 +1,6 @@
 //! Read, modify, write: a closure over some keys, whose writes are committed only if those keys are unchanged.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,7 +12,7 @@ use protocol::{ClusterId, Index};
 
 use super::entries::shared_keys;
 use super::keys::after;
-use super::{AsyncClient, AsyncJob, AsyncLock, AsyncQueue, AsyncTransaction, Entries};
+use super::{AsyncClient, AsyncJob, AsyncLease, AsyncLock, AsyncQueue, AsyncTransaction, Entries};
 use crate::clock::uptime;
 use crate::coordination::keys::is_held;
 use crate::coordination::safe_time::lost;
@@ -23,7 +23,8 @@ use crate::text::Text;
 /// The longest pause after a conflict. The bound on the pause begins at the duration of one round, and doubles up to this.
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 
-/// The keys that the closure of [`AsyncClient::modify`] reads and writes. Its reads see its own writes.
+/// The keys that the closure of [`AsyncClient::modify`] reads and writes. Its reads see its own writes. Several
+/// writes of one key are committed as one, with the last value and the last expiry.
 ///
 /// ```no_run
 /// use raftkv_client::{AsyncClient, Error};
@@ -45,6 +46,8 @@ pub struct Draft {
     read: Entries,
     writes: BTreeMap<Vec<u8>, Write>,
     fences: Vec<Fence>,
+    /// The clusters of the leases that the closure has given to keys.
+    lease_clusters: BTreeSet<ClusterId>,
     /// The place of the next job that the closure pushes, among those with the same revision.
     next_job: u64,
 }
@@ -64,11 +67,12 @@ enum FenceKind {
 }
 
 /// The sum of a closure's writes of one key.
-enum Write {
-    Update(Vec<u8>, Ttl),
-    /// Only the expiry changes.
-    Keep(Ttl),
-    Remove,
+#[derive(Default)]
+struct Write {
+    /// Whether the stored key is removed. The other fields then describe a new key, which exists if it has a value.
+    removes: bool,
+    value: Option<Vec<u8>>,
+    ttl: Ttl,
 }
 
 impl AsyncClient {
@@ -98,9 +102,7 @@ impl AsyncClient {
             let (read, cluster) = self.read_keys(&named).await?;
             let mut draft = Draft::new(&named, read);
             let result = change(&mut draft)?;
-            if let Some(foreign) = draft.fences.iter().find(|fence| ![ClusterId(0), cluster].contains(&fence.cluster)) {
-                return Err(foreign.lost().into());
-            }
+            draft.check_cluster(cluster)?;
             // The revisions that were read mean nothing in another cluster.
             let client = self.bound_to(cluster);
             turn.record_writes(|key| draft.writes.contains_key(key));
@@ -137,9 +139,9 @@ impl Draft {
     pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<&[u8]>, Error> {
         let key = key.as_ref();
         match self.writes.get(key) {
-            Some(Write::Update(value, _)) => return Ok(Some(value)),
-            Some(Write::Remove) => return Ok(None),
-            Some(Write::Keep(_)) | None => {}
+            Some(Write { value: Some(value), .. }) => return Ok(Some(value)),
+            Some(Write { removes: true, .. }) => return Ok(None),
+            Some(_) | None => {}
         }
         if self.named.binary_search_by(|named| (**named).cmp(key)).is_err() {
             return Err(Error::invalid(format!("the key {} was not read; name it in the call of `modify`", Text(key))));
@@ -147,27 +149,25 @@ impl Draft {
         Ok(self.read.get(key).map(|entry| &entry.value[..]))
     }
 
-    /// Creates or replaces any key. An existing key keeps its TTL or lease.
+    /// Creates or replaces any key. An existing key keeps its TTL or lease, unless the closure has removed it.
     pub fn update(&mut self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) {
-        let ttl = match self.writes.get(key.as_ref()) {
-            Some(Write::Update(_, ttl) | Write::Keep(ttl)) => *ttl,
-            Some(Write::Remove) | None => Ttl::AsBefore,
-        };
-        self.writes.insert(key.as_ref().to_vec(), Write::Update(value.as_ref().to_vec(), ttl));
+        self.write_of(key.as_ref()).value = Some(value.as_ref().to_vec());
     }
 
     /// Makes any key expire `ttl` after the commit, or never for `None`. A key that does not exist then stays missing.
     pub fn set_ttl(&mut self, key: impl AsRef<[u8]>, ttl: impl Into<Option<Duration>>) {
-        let new = ttl.into().map_or(Ttl::Forever, after);
-        match self.writes.entry(key.as_ref().to_vec()).or_insert(Write::Keep(new)) {
-            Write::Update(_, ttl) | Write::Keep(ttl) => *ttl = new,
-            Write::Remove => {}
-        }
+        self.write_of(key.as_ref()).ttl = ttl.into().map_or(Ttl::Forever, after);
     }
 
-    /// Removes any key, if it exists.
+    /// Like [`Self::set_ttl`], but attaches the key to a lease. If the lease has ended, `modify` fails.
+    pub fn set_lease(&mut self, key: impl AsRef<[u8]>, lease: &AsyncLease) {
+        self.lease_clusters.insert(lease.client().cluster);
+        self.write_of(key.as_ref()).ttl = Ttl::With(lease.id());
+    }
+
+    /// Removes any key, if it exists. A later [`Self::update`] creates a new key, without the old one's TTL or lease.
     pub fn remove(&mut self, key: impl AsRef<[u8]>) {
-        self.writes.insert(key.as_ref().to_vec(), Write::Remove);
+        *self.write_of(key.as_ref()) = Write { removes: true, ..Write::default() };
     }
 
     /// Requires that the lock or the leadership has not passed to another holder. Otherwise `modify` fails with
@@ -235,7 +235,31 @@ impl Draft {
     fn new(named: &Arc<[Arc<[u8]>]>, read: Entries) -> Self {
         // Other producers may read the same revision, so the places begin at random. Half the range is left for
         // counting.
-        Self { named: Arc::clone(named), read, writes: BTreeMap::new(), fences: Vec::new(), next_job: random() / 2 }
+        Self {
+            named: Arc::clone(named),
+            read,
+            writes: BTreeMap::new(),
+            fences: Vec::new(),
+            lease_clusters: BTreeSet::new(),
+            next_job: random() / 2,
+        }
+    }
+
+    fn write_of(&mut self, key: &[u8]) -> &mut Write {
+        self.writes.entry(key.to_vec()).or_default()
+    }
+
+    /// Fails if a lock, a job or a lease is of another cluster than the keys. Its id would mean something else there.
+    fn check_cluster(&self, cluster: ClusterId) -> Result<(), Error> {
+        let is_foreign = |own: &ClusterId| ![ClusterId(0), cluster].contains(own);
+        if let Some(foreign) = self.fences.iter().find(|fence| is_foreign(&fence.cluster)) {
+            return Err(foreign.lost());
+        }
+        if self.lease_clusters.iter().any(is_foreign) {
+            let message = "the lease was lost with its cluster, so nothing was written; open a new one";
+            return Err(Error { message: message.to_owned(), ..lost() });
+        }
+        Ok(())
     }
 
     /// Fails if a lock or a job is lost.
@@ -270,13 +294,7 @@ impl Draft {
             Some(entry) => transaction.if_unchanged(key, entry.revision),
             None => transaction.if_missing(key),
         });
-        self.writes.iter().fold(guarded, |transaction, (key, write)| match write {
-            Write::Update(value, ttl) => {
-                transaction.step(Step::change(Operation::Update { key, value }).with_ttl(*ttl))
-            }
-            Write::Keep(ttl) => transaction.step(Step::new(Action::Keep { key }).with_ttl(*ttl).or_not()),
-            Write::Remove => transaction.remove_if_exists(key),
-        })
+        self.writes.iter().fold(guarded, |transaction, (key, write)| write.add_steps(key, transaction))
     }
 
     /// Returns the error for conflicts that have lasted for the whole timeout.
@@ -289,15 +307,27 @@ impl Draft {
     }
 }
 
+impl Write {
+    fn add_steps(&self, key: &[u8], mut transaction: AsyncTransaction) -> AsyncTransaction {
+        if self.removes {
+            transaction = transaction.remove_if_exists(key);
+        }
+        let step = match &self.value {
+            Some(value) => Step::change(Operation::Update { key, value }),
+            None if self.removes => return transaction,
+            None => Step::new(Action::Keep { key }).or_not(),
+        };
+        transaction.step(step.with_ttl(self.ttl))
+    }
+}
+
 impl Fence {
     fn lost(&self) -> Error {
-        match self.kind {
-            FenceKind::Lock => lock_lost(),
-            FenceKind::Job(_) => {
-                let message = "the job is finished already, or was lost with its lease, so nothing was written";
-                Error { message: message.to_owned(), ..lost() }
-            }
-        }
+        let message = match self.kind {
+            FenceKind::Lock => "the lock was lost, so nothing was written; acquire it again first",
+            FenceKind::Job(_) => "the job is finished already, or was lost with its lease, so nothing was written",
+        };
+        Error { message: message.to_owned(), ..lost() }
     }
 }
 
@@ -310,15 +340,7 @@ impl fmt::Debug for Draft {
 
 impl fmt::Debug for Write {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Update(value, ttl) => f.debug_tuple("Update").field(&Text(value)).field(ttl).finish(),
-            Self::Keep(ttl) => f.debug_tuple("Keep").field(ttl).finish(),
-            Self::Remove => f.write_str("Remove"),
-        }
+        let value = self.value.as_deref().map(Text);
+        f.debug_struct("Write").field("removes", &self.removes).field("value", &value).field("ttl", &self.ttl).finish()
     }
-}
-
-/// Returns the error for a commit whose lock is no longer held.
-pub(super) fn lock_lost() -> Error {
-    Error { message: "the lock was lost, so nothing was written; acquire it again first".to_owned(), ..lost() }
 }

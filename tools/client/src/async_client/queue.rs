@@ -235,7 +235,8 @@ impl AsyncJob {
     ///
     /// Also returns `false` if a condition of `result` does not hold. Nothing is written then, and the job returns to the
     /// queue. For a result that depends on other keys, use [`Draft::finish`](crate::Draft::finish).
-    pub async fn finish_with(mut self, mut result: AsyncTransaction) -> Result<bool, Error> {
+    pub async fn finish_with(mut self, result: AsyncTransaction) -> Result<bool, Error> {
+        let mut result = result.within(self.lease().client().cluster);
         self.remove(result.built()?).await
     }
 

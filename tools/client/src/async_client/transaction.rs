@@ -1,17 +1,22 @@
 //! Transactions, built in one expression.
 
+use std::collections::BTreeMap;
 use std::future::{Future, IntoFuture};
 use std::pin::Pin;
+use std::time::Duration;
 
 use protocol::command::{Command, Operation};
 use protocol::request::Request;
-use protocol::transaction::{CompareTarget, Comparison, Condition, STEPS_MAX, Step, Transaction, TransactionBuilder};
+use protocol::transaction::{
+    Action, CompareTarget, Comparison, Condition, STEPS_MAX, Step, Transaction, TransactionBuilder, Ttl,
+};
 use protocol::{ClusterId, Index};
 
-use super::modify::lock_lost;
-use super::{AsyncClient, AsyncLock};
+use super::keys::after;
+use super::{AsyncClient, AsyncLease, AsyncLock};
 use crate::caller::Call;
 use crate::coordination::keys::is_held;
+use crate::coordination::safe_time::lost;
 use crate::error::Error;
 use crate::transaction::{Decision, decision};
 
@@ -37,10 +42,23 @@ pub struct AsyncTransaction {
     client: AsyncClient,
     builder: TransactionBuilder,
     is_otherwise: bool,
-    /// Whether the builder has accepted all conditions and steps.
-    is_valid: bool,
-    /// Whether the transaction needs locks of two clusters, of which at least one is lost.
-    spans_clusters: bool,
+    /// The number of steps in both lists.
+    steps: usize,
+    /// The position of the last step, if that writes a key and no `otherwise` has followed.
+    last_write: Option<usize>,
+    /// The expiries that were given to steps after the builder had encoded them, by the steps' positions.
+    expiries: BTreeMap<usize, Ttl>,
+    /// The first reason why the transaction cannot be sent.
+    flaw: Option<Flaw>,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Flaw {
+    /// The builder has refused a condition or a step.
+    Refused,
+    ExpiryWithoutWrite,
+    /// The transaction needs locks, leases or jobs of two clusters, of which at least one is lost.
+    SpansClusters,
 }
 
 impl AsyncClient {
@@ -50,8 +68,10 @@ impl AsyncClient {
             client: self.clone(),
             builder: TransactionBuilder::default(),
             is_otherwise: false,
-            is_valid: true,
-            spans_clusters: false,
+            steps: 0,
+            last_write: None,
+            expiries: BTreeMap::new(),
+            flaw: None,
         }
     }
 }
@@ -82,16 +102,17 @@ impl AsyncTransaction {
     }
 
     /// Requires that the lock or the leadership has not passed to another holder.
-    pub fn if_held(mut self, lock: &AsyncLock) -> Self {
-        self.spans_clusters |= ![ClusterId(0), lock.cluster()].contains(&self.client.cluster);
-        self.client.cluster = lock.cluster();
-        self.condition(is_held(lock.key(), lock.token()))
+    pub fn if_held(self, lock: &AsyncLock) -> Self {
+        self.within(lock.cluster()).condition(is_held(lock.key(), lock.token()))
     }
 
     /// Adds any condition.
     #[doc(hidden)]
     pub fn condition(mut self, condition: Condition<'_>) -> Self {
-        self.is_valid &= self.builder.condition(condition);
+        let is_accepted = self.builder.condition(condition);
+        if !is_accepted {
+            self.flaw.get_or_insert(Flaw::Refused);
+        }
         self
     }
 
@@ -106,7 +127,7 @@ impl AsyncTransaction {
         self.step(Step::change(Operation::Put { key: key.as_ref(), value: value.as_ref() }))
     }
 
-    /// Creates or replaces a key.
+    /// Creates or replaces a key. An existing key keeps its expiry, unless [`Self::ttl`] or [`Self::lease`] follows.
     pub fn update(self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Self {
         self.step(Step::change(Operation::Update { key: key.as_ref(), value: value.as_ref() }))
     }
@@ -126,16 +147,53 @@ impl AsyncTransaction {
         self.step(Step::change(Operation::Increment { key: key.as_ref(), by }))
     }
 
-    /// Adds any step, such as one with a TTL or a range.
+    /// Makes the key of the previous step expire this long after the transaction. That step must write a key.
+    ///
+    /// ```no_run
+    /// # async fn example(kv: &raftkv_client::AsyncClient) -> Result<(), raftkv_client::Error> {
+    /// let quarter = std::time::Duration::from_secs(900);
+    /// let login = kv.transaction().if_exists("users/ann").update("sessions/ann", "token").ttl(quarter);
+    /// println!("logged in: {}", login.increment("logins", 1).await?.held);
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn ttl(self, ttl: Duration) -> Self {
+        self.expiring(after(ttl))
+    }
+
+    /// Attaches the key of the previous step to a lease. That step must write a key. If the lease has ended, the
+    /// transaction fails.
+    pub fn lease(self, lease: &AsyncLease) -> Self {
+        self.within(lease.client().cluster).expiring(Ttl::With(lease.id()))
+    }
+
+    /// Makes a key that must exist expire after `ttl`, or never for `None`. Its value stays.
+    pub fn set_ttl(self, key: impl AsRef<[u8]>, ttl: impl Into<Option<Duration>>) -> Self {
+        self.step(Step::new(Action::Keep { key: key.as_ref() }).with_ttl(ttl.into().map_or(Ttl::Forever, after)))
+    }
+
+    /// Attaches a key that must exist to a lease, like [`Self::lease`]. Its value stays.
+    pub fn set_lease(self, key: impl AsRef<[u8]>, lease: &AsyncLease) -> Self {
+        let step = Step::new(Action::Keep { key: key.as_ref() }).with_ttl(Ttl::With(lease.id()));
+        self.within(lease.client().cluster).step(step)
+    }
+
+    /// Adds any step, such as one with a range.
     #[doc(hidden)]
     pub fn step(mut self, step: Step<'_>) -> Self {
-        self.is_valid &= if self.is_otherwise { self.builder.otherwise(step) } else { self.builder.then(step) };
+        let is_accepted = if self.is_otherwise { self.builder.otherwise(step) } else { self.builder.then(step) };
+        if !is_accepted {
+            self.flaw.get_or_insert(Flaw::Refused);
+        }
+        let takes_expiry = step.with_ttl(Ttl::Forever).is_sound();
+        self.last_write = if takes_expiry { Some(self.steps) } else { None };
+        self.steps += 1;
         self
     }
 
     /// Makes the following steps run only if a condition does not hold.
     pub fn otherwise(self) -> Self {
-        Self { is_otherwise: true, ..self }
+        Self { is_otherwise: true, last_write: None, ..self }
     }
 
     /// Returns the result, and the cluster that has given it.
@@ -151,17 +209,51 @@ impl AsyncTransaction {
         Ok((decision?, origin.cluster))
     }
 
-    pub(super) fn built(&mut self) -> Result<Transaction<'_>, Error> {
-        if self.spans_clusters {
-            return Err(lock_lost());
+    /// Keeps the transaction in the cluster of a lock, a lease or a job. In another, the same id means something else.
+    pub(super) fn within(mut self, cluster: ClusterId) -> Self {
+        if ![ClusterId(0), cluster].contains(&self.client.cluster) {
+            self.flaw.get_or_insert(Flaw::SpansClusters);
         }
-        if !self.is_valid {
-            return Err(Error::invalid(format!(
-                "the transaction has more than {STEPS_MAX} conditions or steps, is nested too deeply, or has a step with \
-                 an invalid TTL; it was not sent"
-            )));
+        self.client.cluster = cluster;
+        self
+    }
+
+    pub(super) fn built(&mut self) -> Result<Transaction<'_>, Error> {
+        if let Some(flaw) = self.flaw {
+            return Err(flaw.error());
+        }
+        if !self.expiries.is_empty() {
+            self.builder = with_expiries(self.builder.transaction(), &self.expiries);
         }
         Ok(self.builder.transaction())
+    }
+
+    fn expiring(mut self, ttl: Ttl) -> Self {
+        if let Some(position) = self.last_write {
+            self.expiries.insert(position, ttl);
+        } else {
+            self.flaw.get_or_insert(Flaw::ExpiryWithoutWrite);
+        }
+        self
+    }
+}
+
+impl Flaw {
+    fn error(self) -> Error {
+        match self {
+            Self::Refused => Error::invalid(format!(
+                "the transaction has more than {STEPS_MAX} conditions or steps, is nested too deeply, or has a step with \
+                 an invalid TTL; it was not sent"
+            )),
+            Self::ExpiryWithoutWrite => Error::invalid(
+                "`ttl` and `lease` must follow a step that writes a key, such as `update`; the transaction was not sent",
+            ),
+            Self::SpansClusters => {
+                let message =
+                    "a lock, a lease or a job was lost with its cluster, so nothing was written; acquire it again";
+                Error { message: message.to_owned(), ..lost() }
+            }
+        }
     }
 }
 
@@ -172,4 +264,20 @@ impl IntoFuture for AsyncTransaction {
     fn into_future(self) -> Self::IntoFuture {
         Box::pin(async move { Ok(self.execute().await?.0) })
     }
+}
+
+/// Encodes a transaction again, and gives the steps at these positions their expiries.
+fn with_expiries(transaction: Transaction<'_>, expiries: &BTreeMap<usize, Ttl>) -> TransactionBuilder {
+    let mut builder = TransactionBuilder::default();
+    for condition in transaction.conditions() {
+        let is_accepted = builder.condition(condition);
+        assert!(is_accepted, "a builder has accepted the same conditions");
+    }
+    for (position, step) in transaction.steps().enumerate() {
+        let step = expiries.get(&position).map_or(step, |ttl| step.with_ttl(*ttl));
+        let is_otherwise = position >= usize::from(transaction.then_count());
+        let is_accepted = if is_otherwise { builder.otherwise(step) } else { builder.then(step) };
+        assert!(is_accepted, "only a step that writes a key has got an expiry");
+    }
+    builder
 }
