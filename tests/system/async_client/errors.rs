@@ -1,11 +1,12 @@
 //! What errors and `Debug` output say.
 
+use std::pin::Pin;
 use std::time::Duration;
 
-use client::{Effect, Error, Index, More, Status};
+use client::{Cause, Effect, Error, Index, More, Settings, Status, Watch, WatchOptions};
 use protocol::history::HistoryAction;
 
-use super::{connect, connect_with, wait};
+use super::{all, connect, connect_with, count, wait};
 use crate::harness::{Cluster, LONG};
 
 const HOUR: Duration = Duration::from_secs(3600);
@@ -71,6 +72,62 @@ fn only_a_call_that_has_changed_nothing_and_may_succeed_is_retryable() -> Result
     assert!(wait(kv.get("key")).expect_err("the node is down").is_retryable());
     assert!(wait(kv.increment("sum", 1)).expect_err("the node is down").is_retryable());
     Ok(())
+}
+
+#[test]
+fn an_empty_prefix_removes_nothing_and_names_the_call_that_removes_all_keys() -> Result<(), Error> {
+    let cluster = Cluster::start("async-empty-prefix", 1);
+    let kv = connect(&cluster);
+    wait(kv.put("key", ""))?;
+    let error = wait(kv.remove_prefix("")).expect_err("it would remove all keys");
+    assert_eq!((error.cause, error.effect, error.is_retryable()), (Cause::Invalid, Effect::None, false));
+    assert!(error.to_string().contains(r#"`remove_range("", "")`"#) && count(&kv, "") == 1, "{error}");
+    assert_eq!(wait(kv.remove_range("", ""))?.0, Some(1));
+    Ok(())
+}
+
+#[test]
+fn every_call_names_a_wrong_port_as_get_does() {
+    type Call<'a> = Pin<Box<dyn Future<Output = (&'static str, Option<Error>)> + Send + 'a>>;
+    fn call<'a, T>(name: &'static str, call: impl Future<Output = Result<T, Error>> + Send + 'a) -> Call<'a> {
+        Box::pin(async move { (name, call.await.err()) })
+    }
+
+    let cluster = Cluster::start("async-wrong-port", 1);
+    cluster.wait_for_leader();
+    let admin = cluster.ports.admin(0);
+    let timeout = Duration::from_secs(1);
+    // Each call has its own client, so that it learns nothing from the others.
+    let kv = || connect_with(&cluster, &admin, timeout).0;
+    let mut calls = vec![
+        call("get", async { kv().get("key").await }),
+        call("settled get", async { kv().until_settled().get("key").await }),
+        call("update", async { kv().update("key", "").await }),
+        call("settled update", async { kv().until_settled().update("key", "").await }),
+        call("transaction", async { kv().transaction().update("key", "").await }),
+        call("modify", async { kv().modify(["key"], |_| Ok::<_, Error>(())).await }),
+        call("scan", async { kv().scan_prefix("app/").await }),
+        call("watch", async { kv().watch("key").next().await.transpose() }),
+        call("lock", async { kv().lock("job", HOUR).await }),
+        call("register", async { kv().register("key", "", HOUR).await }),
+        call("campaign", async { kv().election("web").campaign("", HOUR).await }),
+        call("leaders", async { kv().election("web").leaders().next().await.transpose() }),
+        call("push", async { kv().queue("work").push("").await }),
+    ];
+    // These calls have two timers that end together, and either may be the first.
+    for _ in 0..10 {
+        calls.push(call("mirror", async { kv().mirror("app/").await }));
+        calls.push(call("watch from now", async { kv().watch("key").from_now().await }));
+    }
+    let mut errors = wait(all(calls));
+    let settings = Settings { timeout, ..Settings::new(vec![admin.clone()]) };
+    let mut watch = Watch::with_access(settings, Default::default(), WatchOptions::default());
+    errors.push(("blocking watch", watch.next(LONG).err()));
+
+    let expected = format!("the node at {admin} does not speak this client's protocol");
+    errors
+        .retain(|(_, error)| error.as_ref().is_none_or(|error| error.is_retryable() || error.to_string() != expected));
+    assert_eq!(errors, []);
 }
 
 #[test]

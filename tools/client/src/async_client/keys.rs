@@ -89,9 +89,16 @@ impl AsyncClient {
         caller::remove_if_exists(&mut self.clone(), key.as_ref()).await
     }
 
-    /// Removes all keys that begin with `prefix`, like [`Self::remove_range`].
+    /// Removes all keys that begin with `prefix`, like [`Self::remove_range`]. An empty prefix is refused, because
+    /// it usually comes from a variable that was not set.
     pub async fn remove_prefix(&self, prefix: impl AsRef<[u8]>) -> Result<(Option<u64>, Index), Error> {
         let prefix = prefix.as_ref();
+        if prefix.is_empty() {
+            return Err(Error::invalid(
+                "the prefix is empty, which would remove all keys; nothing was removed, and \
+                 `remove_range(\"\", \"\")` does that on purpose",
+            ));
+        }
         self.remove_range(prefix, prefix_end(prefix)).await
     }
 
@@ -113,8 +120,7 @@ impl AsyncClient {
 
     /// Makes an existing key expire after `ttl`, or never for `None`. Its value stays.
     pub async fn set_ttl(&self, key: impl AsRef<[u8]>, ttl: impl Into<Option<Duration>>) -> Result<Written, Error> {
-        let step = Step::new(Action::Keep { key: key.as_ref() }).with_ttl(ttl.into().map_or(Ttl::Forever, after));
-        Ok(Written { created: false, revision: self.transaction().step(step).await?.revision })
+        Ok(Written { created: false, revision: self.transaction().set_ttl(key, ttl).await?.revision })
     }
 
     /// Returns the expiry of a key, or `None` if the key does not exist.

@@ -87,11 +87,14 @@ impl AsyncClient {
     pub(super) async fn watch_timeout(&self, message: impl FnOnce() -> String) -> Error {
         let timeout = self.sleep(self.shared.settings.timeout);
         // This is the cheapest read that needs a majority and no permission.
-        match self.call_once(Request::History, Call::default(), |_| ()).await {
+        let error = match self.call_once(Request::History, Call::default(), |_| ()).await {
             Err(error) if error.is_transient() => return error,
-            _ => timeout.await,
-        }
-        Error::timed_out(message())
+            Err(error) => error,
+            Ok(_) => Error::timed_out(message()),
+        };
+        // The watch has its own connection, which may lead to a node that serves it.
+        timeout.await;
+        error
     }
 
     /// Waits until a key of the range may have changed since the start of `options`.
