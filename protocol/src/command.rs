@@ -191,6 +191,9 @@ pub const KEEP_LEASES_LEVEL: u32 = 3;
 pub const SINGLE_WRITE_LEVEL: u32 = 3;
 /// The maximum number of leases that one command can renew.
 pub const LEASES_KEPT_MAX: usize = 1024;
+/// The sequence number with which a [`Command::KeepLeases`] renews nothing, and asks the leader how long the leases are
+/// sure to exist. The reply has the form of a transaction's, with the milliseconds of each lease as a result.
+pub const LEASE_QUERY: Sequence = Sequence(2);
 
 /// An encoded list of lease ids.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -56,6 +56,8 @@ pub const RENEWAL_LATE_MS: u64 = 400;
 /// Maximum number of leases whose keep-alives are held back while the log accepts no entries. Their ids use half a
 /// megabyte.
 pub const LEASES_GATHERED_MAX: usize = 64 * 1024;
+/// Maximum number of leases in the queries that wait for a read permit. They use 2 MB if each has its own query.
+pub const LEASES_QUERIED_MAX: usize = 16 * 1024;
 
 // Watches.
 

@@ -12,7 +12,7 @@ use protocol::users::Rights;
 use crate::harness::{Cluster, LONG, Proxy, Relay, Setup, text, wait_until};
 
 /// Returns the cluster, its leader and a follower, once that redirects to the leader's advertised address.
-fn hidden(name: &str) -> (Cluster, usize, usize) {
+pub fn hidden(name: &str) -> (Cluster, usize, usize) {
     let cluster = Cluster::start_with(name, 3, Setup { is_hidden: true, ..Setup::default() });
     let leader = cluster.wait_for_leader();
     let follower = (leader + 1) % 3;

@@ -1,12 +1,17 @@
 //! Tests the reports and the leases of a node whose disk pauses. `strace` delays the syncs of a real process.
 
 use std::fs;
+use std::io::Write as _;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use client::{Lease, Settings};
+use protocol::Index;
+use protocol::command::LEASE_QUERY;
+use protocol::reply::{Effect, Reason, Reply, ReplyBody, ReplyHeader, Status};
 
-use crate::harness::{Cluster, Killed, said, succeeded, wait_until};
+use crate::forwarding::hidden;
+use crate::harness::{Cluster, Killed, Proxy, said, succeeded, wait_until};
 
 const LONG: Duration = Duration::from_secs(30);
 
@@ -80,7 +85,55 @@ fn a_lease_outlasts_a_pause_that_is_longer_than_its_ttl_c179() {
     cluster.client(LONG).keep_lease(lease.id()).expect("the lease exists");
 }
 
-/// The leader still tells the client how much time is left, but that time runs out.
+#[test]
+#[ignore = "it waits for seconds: `.ci/release system` runs it"]
+fn a_lease_outlasts_a_pause_through_a_follower_c179() {
+    if !have_strace() {
+        return;
+    }
+    let (cluster, _, follower) = hidden("paused-behind-follower");
+    assert_outlasts_pause(&cluster, cluster.ports.client(follower));
+}
+
+/// The proxy refuses a query about leases as a node of 0.10.0 does.
+#[test]
+#[ignore = "it waits for seconds: `.ci/release system` runs it"]
+fn a_lease_outlasts_a_pause_at_a_leader_that_knows_no_queries_c179() {
+    if !have_strace() {
+        return;
+    }
+    let cluster = Cluster::start("paused-without-queries", 1);
+    cluster.wait_for_leader();
+    let proxy = Proxy::start(&cluster.endpoints(), |incoming, client| {
+        if incoming.header.sequence != LEASE_QUERY {
+            return true;
+        }
+        let header = ReplyHeader {
+            request: incoming.header.request,
+            status: Status::BadRequest,
+            reason: Reason::Malformed,
+            effect: Effect::None,
+            revision: Index(0),
+        };
+        let mut reply = Vec::new();
+        Reply { header, leader: None, body: ReplyBody::Empty, trailer: &[] }.encode(&mut reply);
+        let _ = client.write_all(&reply);
+        false
+    });
+    assert_outlasts_pause(&cluster, proxy.address.clone());
+}
+
+/// Pauses all disks for longer than the TTL of a lease whose holder has only this endpoint.
+fn assert_outlasts_pause(cluster: &Cluster, endpoint: String) {
+    let ttl = Duration::from_secs(6);
+    let lease = Lease::open(Settings::new(vec![endpoint.clone()]), ttl).expect("a lease");
+    let pauses = Vec::from_iter((0..cluster.size).map(|node| pause_log(cluster, node)));
+    assert!(!lease.wait_lost(ttl * 3 / 2), "the lease is lost in the pause");
+    drop(pauses);
+    assert!(!lease.wait_lost(ttl), "the lease is lost after the pause");
+    succeeded(&cluster.cli_at(&endpoint, &["lease", "keep", &lease.id().to_string()]));
+}
+
 #[test]
 fn a_lease_whose_renewals_are_refused_is_given_up_a_tenth_of_its_ttl_early_c44() {
     let cluster = Cluster::start("refused-lease", 1);

@@ -4,7 +4,7 @@ use base::limits::{STORED_VALUE_BYTES_MAX, large_command_bytes};
 use kv::Reader;
 use protocol::Incarnation;
 use protocol::accesses::{Access, AccessKind};
-use protocol::command::Command;
+use protocol::command::{Command, LEASE_QUERY};
 use protocol::history::HistoryAction;
 use protocol::members::{MemberAction, MemberChange};
 use protocol::reply::Reason;
@@ -180,6 +180,7 @@ fn check_large(command: &Command<'_>, write: &Write<'_>, sizes: SizeLimits) -> R
 fn check_command(command: &Command<'_>, write: &Write<'_>) -> Result<(), Refusal> {
     use Command::*;
     let text = match (command, write.session.0 != 0, write.sequence.0 != 0) {
+        (KeepLeases(_), false, true) if write.sequence == LEASE_QUERY => return Ok(()),
         (_, false, true) => "a sequence needs a session",
         (
             OpenSession

@@ -1,7 +1,7 @@
 //! Submitting writes.
 
 use kv::Reader;
-use protocol::command::Command;
+use protocol::command::{Command, LEASE_QUERY};
 use protocol::{Sequence, SessionId, UserId, forward};
 
 use super::logs::{Submitted, with_keys};
@@ -140,7 +140,7 @@ impl Service {
         let login = connection.caller.login();
         let is_renewal = Command::keeps_leases(body);
         let is_awaited = is_renewal && connection.renewals.submit(self.now, body_checksum, call.stream);
-        let sequence = if is_awaited { AWAITED_RENEWAL } else { sequence };
+        let sequence = if is_awaited && sequence != LEASE_QUERY { AWAITED_RENEWAL } else { sequence };
         let credential = if route == Route::Attempt && user == UserId::ANONYMOUS && connection.caller.has_credentials()
         {
             Credential::of_users(&self.known.users)

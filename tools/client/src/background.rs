@@ -24,6 +24,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Poll;
 use std::time::Duration;
 
+use protocol::ClusterId;
 use protocol::reply::{Effect, Status};
 
 use crate::access::Access;
@@ -48,8 +49,8 @@ pub(crate) struct Background {
     /// One gate for each [`Class`].
     gates: [Gate; 3],
     timers: Timers,
-    /// The address of the node that last acknowledged a write or a renewal.
-    leader: Mutex<String>,
+    /// The node that last acknowledged a write or a renewal: the leader, or a follower that forwards to it.
+    way_to_leader: Mutex<Node>,
     state: Mutex<ConnectionState>,
     /// Whether the program has asked for `state`, so that the thread checks the cluster while there are no calls.
     is_monitored: AtomicBool,
@@ -57,6 +58,13 @@ pub(crate) struct Background {
     has_reached: AtomicBool,
     /// Whether the program has closed the client. Only the closing of leases is still sent then.
     is_closed: AtomicBool,
+}
+
+/// A node, as this client has reached it.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Node {
+    pub(crate) address: String,
+    pub(crate) cluster: ClusterId,
 }
 
 /// The kinds of calls. Each has its own limits, so that none waits for another kind.
@@ -76,7 +84,7 @@ impl Background {
             inbox: Arc::new(Inbox::new(Arc::clone(&bell))),
             gates: [READS_MAX, WRITES_MAX, RENEWALS_MAX].map(Gate::new),
             timers: Timers::default(),
-            leader: Mutex::default(),
+            way_to_leader: Mutex::default(),
             state: Mutex::default(),
             is_monitored: AtomicBool::new(false),
             has_reached: AtomicBool::new(false),
@@ -133,8 +141,8 @@ impl Background {
         self.timers.sleep_until(time, &self.inbox)
     }
 
-    pub(crate) fn leader(&self) -> String {
-        lock(&self.leader).clone()
+    pub(crate) fn way_to_leader(&self) -> Node {
+        lock(&self.way_to_leader).clone()
     }
 }
 

@@ -6,6 +6,7 @@ pub(crate) mod keys;
 pub(crate) mod returned;
 pub(crate) mod safe_time;
 pub(crate) mod spread;
+pub(crate) mod times_left;
 
 use std::time::Duration;
 

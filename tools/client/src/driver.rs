@@ -36,7 +36,7 @@ use std::time::{Duration, Instant};
 use mio::Registry;
 use mio::event::Event;
 use protocol::address::check_address;
-use protocol::command::Command;
+use protocol::command::{Command, LEASE_QUERY};
 use protocol::frame;
 use protocol::reply::{NodeStatus, Reason, Reply, ReplyBody};
 use protocol::request::{Request, RequestHeader};
@@ -419,7 +419,11 @@ impl Driver {
         let Operation { read_mode, explain, .. } = *operation;
         let deadline_ms = operation.deadline_for_node(deadline_ms);
         let (session, sequence) = number.map(|number| (number.session, number.sequence)).unwrap_or_default();
-        let header = RequestHeader { request, session, sequence, deadline_ms, read_mode, explain, forward };
+        let mut header = RequestHeader { request, session, sequence, deadline_ms, read_mode, explain, forward };
+        if operation.is_lease_query {
+            header.sequence = LEASE_QUERY;
+            header.forward = true;
+        }
         link.push(request, |out| incoming.request.encode(&header, out));
     }
 

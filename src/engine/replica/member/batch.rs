@@ -339,6 +339,9 @@ impl Member {
                 Reader::LateRenewals { token } => {
                     self.writes.renewals().answer_late(now, token, &self.raft, store, effects);
                 }
+                Reader::LeaseQueries { token } => {
+                    self.writes.renewals().answer_queries(now, token, &self.raft, store, effects);
+                }
             }
         }
     }

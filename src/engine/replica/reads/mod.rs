@@ -81,7 +81,7 @@ impl Reads {
         self.permits.excuse_watches(now, is_in_entry.then(|| store.applied().next()));
         self.permits.expire(now, self.leader, &mut self.refused);
         for Refused { reader, reason, leader } in self.refused.drain(..) {
-            // Late renewals that get no permit go on waiting for their entry.
+            // Late renewals that get no permit go on waiting for their entry, and queries have their own deadlines.
             let Reader::IoLoop { io_loop, token } = reader else { continue };
             effects.completions.push((io_loop, Completion::Read { token, result: Err((reason, leader)) }));
         }

@@ -21,6 +21,8 @@ pub enum Reader {
     IoLoop { io_loop: u16, token: u64 },
     /// The lease renewals with a number below `token`, whose entry is late.
     LateRenewals { token: u64 },
+    /// The queries about leases with a number below `token`.
+    LeaseQueries { token: u64 },
 }
 
 /// A request for a read permit that reached its deadline.

@@ -114,8 +114,7 @@ impl LeaseRenewals {
 
     /// Answers the renewals with a number below `token` as far as that is safe. Their read permit has been granted.
     pub fn answer_late(&mut self, now: Time, token: u64, raft: &Raft, store: &Store, effects: &mut Effects) {
-        let has_applied_its_term = raft.leads_from().is_some_and(|first| store.applied() >= first);
-        let Some(log_time) = raft.log_time(now).filter(|_| has_applied_its_term) else { return };
+        let Some(log_time) = settled_log_time(now, raft, store) else { return };
         let do_successors_extend = do_successors_extend(store, raft);
         let numbers = self.late.reviewed..token;
         let first = self.entries_before(numbers.start);
@@ -154,6 +153,14 @@ impl LeaseRenewals {
             effects.answer_write(reply_to, result);
         }
     }
+}
+
+/// The log time, if this node leads and has applied the entries of all earlier leaders.
+pub(super) fn settled_log_time(now: Time, raft: &Raft, store: &Store) -> Option<LogTime> {
+    if store.applied() < raft.leads_from()? {
+        return None;
+    }
+    raft.log_time(now)
 }
 
 /// Whether the first entry of any next leader would extend leases (C-87).

@@ -1,24 +1,26 @@
 //! Batches lease renewals (C-44). A request is proposed at once if its client awaits it (`service/renewals.rs`), or if the
 //! last renewal entry is a tenth of a second old. Otherwise it waits until then and shares an entry, so that thousands of
 //! leases cost ten syncs a second. Each request gets the result for its own leases, from the entry. It gets an earlier
-//! answer if that entry is [`late`], or is [`committed`] behind a long one.
+//! answer if that entry is [`late`], or is [`committed`] behind a long one. [`queries`] take the way of renewals, and
+//! get no entry.
 //!
 //! Invariant: the leases of an entry, and those that wait for one, are exactly the leases of its requests.
 
 mod committed;
 mod holds;
 mod late;
+mod queries;
 
 use std::collections::VecDeque;
 
 use base::time::{Span, Time};
 use kv::{Outcome, Store};
-use protocol::command::{Command, LEASES_KEPT_MAX, Leases};
+use protocol::command::{Command, LEASE_QUERY, LEASES_KEPT_MAX};
 use protocol::message::Capacity;
 use protocol::reply::Reason;
 use protocol::users::Rights;
 use protocol::{EntryId, EntryKind, Index, LogTime, Sequence, SessionId, Term, UserId};
-use raft::Proposal;
+use raft::{Proposal, Raft};
 
 use super::appender::Appender;
 use super::queue::QueuedWrite;
@@ -54,6 +56,7 @@ pub struct LeaseRenewals {
     late: late::Late,
     holds: holds::Holds,
     backlog: committed::Backlog,
+    queries: queries::Queries,
 }
 
 #[derive(Debug)]
@@ -88,13 +91,14 @@ impl Default for LeaseRenewals {
             late: late::Late::default(),
             holds: holds::Holds::default(),
             backlog: committed::Backlog::default(),
+            queries: queries::Queries::default(),
         }
     }
 }
 
 impl LeaseRenewals {
     pub fn next_deadline(&self) -> Time {
-        self.due.min(self.late_at())
+        self.due.min(self.late_at()).min(self.queries.next_deadline())
     }
 
     /// The number of leading requests that fit into the next entry, and the number of their leases. A single request
@@ -120,6 +124,10 @@ impl LeaseRenewals {
     pub fn request(&mut self, now: Time, write: &QueuedWrite, appender: &Appender<'_>, effects: &mut Effects) {
         let QueuedWrite { reply_to, deadline, ref proposal, credential } = *write;
         let Ok(Command::KeepLeases(leases)) = Command::decode(&proposal.body) else { return };
+        // Any other node refuses a query as it refuses a renewal.
+        if proposal.sequence == LEASE_QUERY && appender.raft.is_leader() {
+            return self.queries.add(now, write, leases, effects);
+        }
         // This precedes the permission check, because a follower's io threads may have resolved the user with an
         // outdated table.
         if let Some(result) = refusal(appender) {
@@ -156,6 +164,12 @@ impl LeaseRenewals {
         while self.propose_entry(now, appender, effects) {}
         self.confirm_late(now, appender.raft, appender.store, reads);
         self.release_log_time(now, appender.raft);
+        self.queries.advance(now, reads, effects);
+    }
+
+    /// Answers the queries with a number below `token`. Their read permit has been granted.
+    pub fn answer_queries(&mut self, now: Time, token: u64, raft: &Raft, store: &Store, effects: &mut Effects) {
+        self.queries.answer(now, token, raft, store, effects);
     }
 
     /// Proposes the collected renewals without waiting for their next attempt, because the log has free space again.
@@ -270,6 +284,7 @@ impl LeaseRenewals {
             let requested: usize = requests.iter().map(|request| request.leases).sum();
             assert_eq!(requested, leases.len(), "each lease belongs to one request");
         }
+        self.queries.assert_invariants();
     }
 }
 
@@ -305,7 +320,7 @@ fn refusal(Appender { raft, states, .. }: &Appender<'_>) -> Option<WriteResult> 
 
 /// Whether the user may renew these leases. One renewal entry carries the requests of many users, so the leader checks
 /// each request before appending the entry. The early check is safe because a lease's user never changes.
-fn may_renew_leases(user: UserId, mut leases: Leases<'_>, store: &Store) -> bool {
+fn may_renew_leases(user: UserId, mut leases: impl Iterator<Item = SessionId>, store: &Store) -> bool {
     let users = store.users();
     let sessions = store.sessions();
     let is_writer = users.may_somewhere(user, Rights::WRITE);

@@ -1,12 +1,13 @@
 //! Renewals of leases while the disks pause (C-179), or an entry is partly applied (C-310).
 
-use protocol::command::Leases;
+use protocol::command::{LEASE_QUERY, Leases};
 use protocol::forward::{ForwardResult, Write};
-use protocol::transaction::{Action, Step, StepResult, TransactionBuilder};
-use protocol::users::{UserAction, UserChange};
+use protocol::password::PasswordHash;
+use protocol::transaction::{Action, Results, Step, StepResult, TransactionBuilder};
+use protocol::users::{Rights, UserAction, UserChange};
 
 use super::*;
-use crate::limits::RENEWAL_LATE_MS;
+use crate::limits::{LEASES_QUERIED_MAX, RENEWAL_LATE_MS};
 
 const STEP: Span = Span::millis(50);
 
@@ -111,6 +112,96 @@ impl Holder {
         self.pass(self.ttl + Span::secs(2));
         assert!(!self.exists());
     }
+}
+
+/// Sends a query about leases, which a follower forwards, and whose deadline is a second away.
+fn send_query(rig: &mut Rig, node: usize, leases: &[SessionId]) {
+    let mut body = Vec::new();
+    Command::encode_keep_leases(leases, &mut body);
+    let request = Request::Propose {
+        may_forward: true,
+        user: rig.user,
+        credential: Credential::NONE,
+        reply_to: reply_to(9),
+        body_checksum: Entry::checksum(&body),
+        body: body.into(),
+        session: SessionId(0),
+        sequence: LEASE_QUERY,
+        deadline: rig.now + Span::secs(1),
+    };
+    rig.ask(node, request);
+    rig.settle();
+}
+
+/// Returns the time that a node promises for each lease.
+fn query(rig: &mut Rig, node: usize, leases: &[SessionId]) -> Vec<Option<Span>> {
+    rig.take_done();
+    send_query(rig, node, leases);
+    let done = rig.take_done();
+    let [Completion::TransactionResult { results, .. }] = &done[..] else { panic!("{done:?}") };
+    let promise = |result| match result {
+        StepResult::Number { sum, .. } => Some(Span::millis(sum.cast_unsigned())),
+        StepResult::Missing => None,
+        other => panic!("{other:?}"),
+    };
+    Results::decode(results).expect("results").map(promise).collect()
+}
+
+#[test]
+fn any_node_answers_a_query_with_the_leaders_times_while_the_disks_pause_c179() {
+    let mut rig = Rig { may_forward: true, ..Rig::led(3) };
+    let [short, long] = [2_000, 60_000].map(|ttl_ms| {
+        let done = rig.command(0, 1, &Command::OpenLease { ttl_ms });
+        let [Completion::Write { result: WriteResult::Done(_, index), .. }] = done[..] else { panic!("{done:?}") };
+        SessionId(index.0)
+    });
+    let ttl = Span::secs(2);
+    let mut holder = Holder { lease: short, ttl, promised: rig.now + ttl, rig };
+    holder.pass(Span::millis(600));
+    holder.pause_disks();
+    holder.rig.command(1, 2, &Command::KeepLeases(Leases::one(&short.0.to_le_bytes())));
+    holder.pass(Span::secs(4));
+
+    let last = holder.rig.replicas[0].raft().expect("formed").last();
+    let left = holder.time_left(short);
+    let expected = [Some(left), None, Some(holder.time_left(long))];
+    for node in 0..3 {
+        assert_eq!(query(&mut holder.rig, node, &[short, SessionId(1), long]), expected, "at node {node}");
+    }
+    assert!(left >= Span::millis(800), "a forwarded renewal holds log time too: {left:?}");
+    assert_eq!(holder.rig.replicas[0].raft().expect("formed").last(), last, "a query is not logged");
+    holder.promised = holder.rig.now + left;
+    holder.lose_leader();
+    holder.abandon();
+}
+
+#[test]
+fn a_leader_without_a_majority_answers_no_query_and_keeps_only_so_many_c179() {
+    let Holder { mut rig, lease, .. } = Holder::new(3, Span::secs(5));
+    rig.cut.insert(0);
+    let queries = LEASES_QUERIED_MAX / 1024;
+    for _ in 0..=queries {
+        send_query(&mut rig, 0, &[lease; 1024]);
+    }
+    let refused = |reason| write(9, WriteResult::NotExecuted { reason, leader: None }, true);
+    assert_eq!(rig.take_done(), [refused(Reason::Overload)]);
+    (0..20).for_each(|_| rig.pass(STEP));
+    assert_eq!(rig.take_done(), Vec::from_iter((0..queries).map(|_| refused(Reason::Deadline))));
+}
+
+#[test]
+fn a_query_tells_nothing_about_a_lease_that_its_user_may_not_renew_c179() {
+    let mut rig = Rig::led(3);
+    let done = rig.command(0, 1, &Command::OpenLease { ttl_ms: 5_000 });
+    let [Completion::Write { result: WriteResult::Done(_, index), .. }] = done[..] else { panic!("{done:?}") };
+    let lease = SessionId(index.0);
+    assert!(query(&mut rig, 1, &[lease])[0].is_some());
+    let password = PasswordHash::with_bcrypt(b"secret", 4, [1; 16]).expect("a hash");
+    let mut change = |name, action| rig.command(0, 2, &Command::ChangeUsers(UserChange { name, action }));
+    change("admin", UserAction::Add(Some(password.as_bytes())));
+    change("admin", UserAction::Grant(Rights::ALL, b""));
+    change("default", UserAction::Revoke(Rights::ALL, b""));
+    assert_eq!(query(&mut rig, 1, &[lease]), [None]);
 }
 
 #[test]

@@ -10,7 +10,7 @@ use super::lease::Core;
 use crate::background::lock;
 use crate::clock::uptime;
 use crate::coordination::POLL_INTERVAL;
-use crate::coordination::safe_time::{TimesLeft, times_left};
+use crate::coordination::times_left::{TimesLeft, times_left};
 
 /// The value is `None` while no future bridges the leases' pauses.
 #[derive(Default)]
@@ -47,29 +47,27 @@ impl Leases {
         all
     }
 
-    /// Returns the live leases whose renewals are late, or `None` if there is no lease any more.
-    fn late(&self) -> Option<BTreeMap<SessionId, Arc<Core>>> {
+    /// Returns the live leases of a cluster whose renewals are late, or `None` if there is no lease at all any more.
+    fn late(&self, cluster: ClusterId) -> Option<BTreeMap<SessionId, Arc<Core>>> {
         let mut leases = lock(&self.0);
         leases.take_if(|leases| leases.is_empty());
         let now = uptime();
-        let late = leases.as_ref()?.values().filter(|core| now >= core.safe_time().late_from() && core.is_alive());
+        let of_cluster = leases.as_ref()?.values().filter(|core| core.client.cluster == cluster);
+        let late = of_cluster.filter(|core| now >= core.safe_time().late_from() && core.is_alive());
         Some(late.map(|core| (core.id, Arc::clone(core))).collect())
     }
 }
 
 /// Keeps the client's leases through a pause of the cluster's disks. One question to the leader serves all of them.
 async fn bridge_pauses(client: AsyncClient) {
-    while let Some(late) = client.shared.leases.late() {
+    loop {
+        let node = client.background().way_to_leader();
+        let Some(late) = client.shared.leases.late(node.cluster) else { return };
         if !late.is_empty() {
             let ids: Vec<SessionId> = late.keys().copied().collect();
-            let leader = client.background().leader();
-            let TimesLeft { cluster, asked, times } =
-                times_left(client.background(), leader, &ids).await.unwrap_or_default();
+            let TimesLeft { asked, times } = times_left(client.background(), &node, &ids).await.unwrap_or_default();
             for (id, left) in times {
-                let core = &late[&id];
-                if [ClusterId(0), cluster].contains(&core.client.cluster) {
-                    core.prolong(|safe| safe.extend(asked, left));
-                }
+                late[&id].prolong(|safe| safe.extend(asked, left));
             }
         }
         client.sleep(POLL_INTERVAL).await;

@@ -12,7 +12,7 @@ use protocol::request::{Request, ViewId};
 use protocol::{ClusterId, SessionId};
 
 use super::inbox::{Inbox, Message};
-use super::{Background, Class, closed, lock, stopped};
+use super::{Background, Class, Node, closed, lock, stopped};
 use crate::caller::{Call, Read};
 use crate::driver::{Encoded, Origin};
 use crate::error::Error;
@@ -126,10 +126,23 @@ impl Background {
         request: Request<'_>,
         read: Read<T>,
     ) -> Pending<T> {
+        self.submit_own_to(address, Submitted::own(request, Call::default()).encoded, read)
+    }
+
+    /// Like [`Self::submit_to`], for a query about the leases of `renewal`. The node forwards it unless it leads.
+    pub(crate) fn query_leases<T: Send + 'static>(
+        &self,
+        node: &Node,
+        renewal: Command<'_>,
+        read: Read<T>,
+    ) -> Pending<T> {
+        let renewal = Submitted::own(Request::Write(renewal), Call::repeatable());
+        self.submit_own_to(&node.address, renewal.encoded.into_lease_query().bound_to(node.cluster), read)
+    }
+
+    fn submit_own_to<T: Send + 'static>(&self, address: &str, encoded: Encoded, read: Read<T>) -> Pending<T> {
         let (pending, responder) = self.slot(read, None);
-        let submitted =
-            Submitted { node: Some(address.to_owned()), responder, ..Submitted::own(request, Call::default()) };
-        self.inbox.send(Message::Call(submitted));
+        self.inbox.send(Message::Call(Submitted { encoded, node: Some(address.to_owned()), responder }));
         pending
     }
 

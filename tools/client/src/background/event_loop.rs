@@ -24,7 +24,7 @@ use crate::clock::uptime;
 use crate::driver::{Driver, Origin};
 use crate::error::Error;
 use crate::limits::{READ_BYTES_PER_TURN_MAX, UNSENT_BYTES_MAX};
-use crate::machine::{EndpointId, Token};
+use crate::machine::Token;
 use crate::names::{NAMES, Names};
 use crate::pipeline::{Completion, Settings};
 use crate::watch::MEMBERS_INTERVAL;
@@ -69,8 +69,8 @@ struct Calls {
     tallies: [Tally; 3],
     wakers: Vec<Waker>,
     health: Health,
-    /// The endpoint that has acknowledged a write or a renewal.
-    leader: Option<(Lane, EndpointId)>,
+    /// The node that has acknowledged a write or a renewal.
+    way_to_leader: Option<(Lane, Origin)>,
     status: Option<Box<NodeStatus>>,
 }
 
@@ -109,7 +109,7 @@ impl EventLoop {
                 tallies: Default::default(),
                 wakers: Vec::new(),
                 health: Health::default(),
-                leader: None,
+                way_to_leader: None,
                 status: None,
             },
             watches: Watches::new(driver(LANES.len()), mio::Token((LANES.len() + 1) * TOKENS_PER_DRIVER)),
@@ -233,8 +233,10 @@ impl EventLoop {
             self.drivers.iter_mut().for_each(|driver| driver.learn_members(&status));
             self.watches.learn_members(&status);
         }
-        if let Some((lane, endpoint)) = self.calls.leader.take() {
-            self.drivers[lane as usize].address(endpoint).clone_into(&mut lock(&self.calls.background.leader));
+        if let Some((lane, origin)) = self.calls.way_to_leader.take() {
+            let mut node = lock(&self.calls.background.way_to_leader);
+            self.drivers[lane as usize].address(origin.endpoint).clone_into(&mut node.address);
+            node.cluster = origin.cluster;
         }
         timeout = timeout.min(self.check_health(now));
         self.publish_state();
@@ -286,7 +288,7 @@ impl Calls {
                 _ => tally.is_served = true,
             }
             if result.is_ok() && turn.class != Class::Read {
-                self.leader = Some((lane, origin.endpoint));
+                self.way_to_leader = Some((lane, origin));
             }
         } else if let (Lane::Calls, Ok(ReplyBody::Status(status))) = (lane, result.as_ref().map(|reply| &reply.body)) {
             self.status = Some(status.clone());

@@ -35,6 +35,8 @@ pub(super) struct Operation {
     pub(super) read_mode: ReadMode,
     pub(super) explain: bool,
     pub(super) scope: Scope,
+    /// Whether the request is a [`LEASE_QUERY`](protocol::command::LEASE_QUERY), which any follower is asked to forward.
+    pub(super) is_lease_query: bool,
     is_read: bool,
 }
 
@@ -69,13 +71,20 @@ impl Encoded {
         let is_read = kind == Kind::Read;
         let is_cluster_read = is_read && request != Request::Status && read_mode != ReadMode::Local;
         let scope = if is_cluster_read || matches!(request, Request::Write(_)) { Scope::Data } else { Scope::Node };
-        let operation = Operation { frame, read_mode, explain, scope, is_read };
+        let operation = Operation { frame, read_mode, explain, scope, is_lease_query: false, is_read };
         Self { operation, kind, pace, resumes: None, only, timeout }
     }
 
     /// Makes a write go on under the number of its earlier attempts, if it has one.
     pub(crate) fn resuming(self, resumes: Option<Number>) -> Self {
         Self { resumes, ..self }
+    }
+
+    /// Turns a renewal into a query about its leases. The leader answers that without waiting for its disk.
+    pub(crate) fn into_lease_query(mut self) -> Self {
+        self.operation.is_lease_query = true;
+        self.pace = Pace::Timed;
+        self
     }
 
     /// Keeps the operation from being sent to any other cluster. The id 0 allows all.
