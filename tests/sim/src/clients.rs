@@ -130,6 +130,8 @@ impl Client {
             endpoints: (0..profile.nodes).map(|id| client_address((id + first) % profile.nodes)).collect(),
             follow_redirects: true,
             sessions: has_sessions(profile, number),
+            // A write without a session is forwarded exactly once only if the network duplicates nothing, like TCP.
+            may_forward: profile.duplicates == 0,
             connect_timeout: Span(500_000_000),
             read_attempt_timeout: Span(700_000_000),
             unreachable_patience: None,
@@ -334,10 +336,6 @@ impl Client {
             return historian.set_open(connection, true, wires);
         }
         self.open.insert(connection);
-        // A write without a session is forwarded exactly once only if the network duplicates nothing, as TCP promises.
-        if self.profile.duplicates == 0 {
-            self.machine.node_forwards(connection);
-        }
         self.machine.step(now, Input::Connected(connection));
         self.act(now, None, oracle, wires);
     }

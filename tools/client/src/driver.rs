@@ -128,6 +128,7 @@ impl Driver {
             endpoints: settings.endpoints.clone(),
             follow_redirects: settings.follow_redirects,
             sessions: settings.sessions,
+            may_forward: true,
             connect_timeout: span(settings.connect_timeout),
             read_attempt_timeout: READ_ATTEMPT,
             unreachable_patience: settings.unreachable_patience.map(span),
@@ -378,8 +379,7 @@ impl Driver {
             return None;
         }
         // Nobody would follow a redirect.
-        let header =
-            RequestHeader { request, session: session.id, forward: link.can_forward, ..RequestHeader::default() };
+        let header = RequestHeader { request, session: session.id, forward: true, ..RequestHeader::default() };
         link.push(request, |out| Request::Write(Command::CloseSession).encode(&header, out));
         Some(link)
     }
@@ -446,9 +446,6 @@ impl Driver {
                 Ok(Arrived::Welcome(cluster)) => {
                     self.learn_cluster(endpoint, cluster);
                     self.reachability.connected(self.machine.address(endpoint));
-                    if link.can_forward {
-                        self.machine.node_forwards(connection);
-                    }
                     // The operations that have waited for this connection are sent on it now.
                     self.links.insert(endpoint, link);
                     self.machine.step(now, Input::Connected(connection));

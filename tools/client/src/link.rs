@@ -11,7 +11,6 @@ use mio::event::Event;
 use mio::net::{TcpStream, UnixStream};
 use mio::{Interest, Registry};
 use protocol::format::{Hello, HelloReply, negotiate};
-use protocol::forward::NATIVE_FORWARDING_LEVEL;
 use protocol::frame;
 use protocol::kind::Kind;
 use protocol::reply::{Reason, Reply};
@@ -38,8 +37,6 @@ pub(crate) struct Link {
     cluster: ClusterId,
     /// The cluster id that the node has reported in its HELLO or since, or 0.
     pub(crate) reported: ClusterId,
-    /// Whether the node knows the request header's flag `forward`.
-    pub(crate) can_forward: bool,
     /// The STATUS in flight that asks a node which had no cluster whether it has one now.
     pub(crate) cluster_query: Option<RequestId>,
     stage: Stage,
@@ -173,7 +170,6 @@ impl Link {
             others,
             cluster,
             reported: ClusterId(0),
-            can_forward: false,
             cluster_query: None,
             stage: Stage::Hello,
             out,
@@ -292,7 +288,6 @@ impl Link {
                         return Err(CloseReason::Lost);
                     }
                     self.reported = theirs.cluster;
-                    self.can_forward = theirs.feature_level >= NATIVE_FORWARDING_LEVEL;
                     if self.others.access.user().is_some() {
                         self.stage = Stage::Login;
                         return Ok(Arrived::LoggingIn);

@@ -502,7 +502,7 @@ impl Machine {
                 // The leader may be reachable again. Reconnect in the background, without waiting for it.
                 self.connect(now, named);
             }
-            if self.may_go_through_follower(&operation, from) {
+            if self.may_go_through_follower(&operation) {
                 return self.go_through_follower(now, operation, from);
             }
             if self.endpoints.preferred() == from {
@@ -771,7 +771,7 @@ impl Machine {
             self.unnumbered.iter_mut().for_each(|waiting| waiting.forget_redirect_to(target));
         }
         operation.begin_attempt(now, connection);
-        let forward = now < self.forwards_until && operation.only.is_none() && self.endpoints.can_forward(target);
+        let forward = now < self.forwards_until && operation.only.is_none();
         operation.asks_to_forward = forward;
         self.alarm = self.alarm.min(operation.attempt_deadline(now, self.settings.read_attempt_timeout));
         let left_ms = operation.deadline.0.saturating_sub(now.0) / 1_000_000;

@@ -52,6 +52,8 @@ pub struct Settings {
     pub follow_redirects: bool,
     /// Whether to number writes in a session, so that they can be retried safely. Requires `follow_redirects`.
     pub sessions: bool,
+    /// Whether writes may go through a follower. The simulator turns this off for a network that duplicates requests.
+    pub may_forward: bool,
     /// How long to wait for a connection and its HELLO.
     pub connect_timeout: Span,
     /// How long one attempt of a read may take before another node is asked. The time during which the node answers

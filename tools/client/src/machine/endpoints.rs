@@ -46,8 +46,6 @@ struct Endpoint {
     useless: Option<Time>,
     /// When the newest connection was begun.
     dialled: Time,
-    /// Whether the node at the newest connection forwards writes.
-    can_forward: bool,
     silence: Silence,
 }
 
@@ -85,7 +83,6 @@ impl Endpoint {
             denied: None,
             useless: None,
             dialled: Time(0),
-            can_forward: false,
             silence: Silence::default(),
         }
     }
@@ -190,7 +187,6 @@ impl Endpoints {
         at.life += 1;
         at.link = Link::Connecting(now);
         at.dialled = now;
-        at.can_forward = false;
         at.silence.restart();
         if endpoint == self.preferred && self.all.len() > 1 {
             self.followed.get_or_insert(Followed { by: endpoint, until: now.plus(HEAD_START) });
@@ -293,14 +289,6 @@ impl Endpoints {
         let mut ways =
             (0..self.all.len()).map(id).filter(|one| self.of(*one).is_given || self.link(*one) == Link::Open);
         ways.all(|one| one == endpoint)
-    }
-
-    pub(super) fn can_forward(&self, endpoint: EndpointId) -> bool {
-        self.of(endpoint).can_forward
-    }
-
-    pub(super) fn note_forwarding(&mut self, endpoint: EndpointId) {
-        self.of_mut(endpoint).can_forward = true;
     }
 
     /// Returns the endpoints that the caller has given and that may be dialled now.

@@ -19,18 +19,11 @@ const FORWARDING: Span = Span(1_000_000_000);
 const LEADERLESS_CONNECTION: Span = Span(500_000_000);
 
 impl Machine {
-    /// Records that the node at a connection forwards writes. Call this before [`Input::Connected`](super::Input).
-    pub fn node_forwards(&mut self, connection: ConnectionId) {
-        if self.endpoints.is_current(connection) {
-            self.endpoints.note_forwarding(connection.endpoint);
-        }
-    }
-
-    /// Whether an operation should ask to be forwarded, after a redirect from `from` that cannot be followed.
-    pub(super) fn may_go_through_follower(&self, operation: &Operation, from: EndpointId) -> bool {
+    /// Whether an operation should ask to be forwarded, after a redirect that cannot be followed.
+    pub(super) fn may_go_through_follower(&self, operation: &Operation) -> bool {
         let Some(leader) = operation.leader.filter(|_| operation.reason == Reason::NotLeader) else { return false };
         // A node that redirects although it was asked to forward has no leader that takes such writes.
-        let may_forward = self.endpoints.can_forward(from) && !operation.asks_to_forward;
+        let may_forward = self.settings.may_forward && !operation.asks_to_forward;
         // A leader that denies this client access is not out of reach.
         may_forward && !self.endpoints.has_denied(leader, Time(0))
     }

@@ -15,7 +15,6 @@ fn asks_to_forward(actions: &[Action]) -> bool {
 }
 
 fn open(rig: &mut Rig, connection: ConnectionId) -> Vec<Action> {
-    rig.machine.node_forwards(connection);
     rig.step(Input::Connected(connection))
 }
 

@@ -1,6 +1,8 @@
 //! Step-by-step tests of the client's state machine without sessions, sockets or a real clock. The main concern is the distinction
 //! between "not applied" and "outcome unknown".
 
+use std::collections::VecDeque;
+
 use protocol::RequestId;
 use protocol::reply::{Effect, Reason, Status};
 use raftkv_client::Cause;
@@ -13,6 +15,23 @@ use crate::rig::{MS, Rig, Sent, answered, connect, failure, send};
 /// Refuses every connection until the operation fails.
 fn fail_unreachable(rig: &mut Rig, actions: Vec<Action>) -> Failure {
     rig.run_to_failure(actions, |_| false, |_, sent| panic!("no connection is open: {sent:?}"))
+}
+
+/// Opens every connection, and returns the first attempt at the third endpoint. The other nodes cannot forward.
+fn redirect_until_third(rig: &mut Rig, actions: Vec<Action>) -> Sent {
+    let mut actions = VecDeque::from(actions);
+    for _ in 0..10 {
+        let caused = match actions.pop_front() {
+            None => rig.wait(),
+            Some(Action::Connect(connection)) => rig.step(Input::Connected(connection)),
+            Some(attempt @ Action::Send { connection, .. }) if connection.endpoint == EndpointId(2) => {
+                return send(&[attempt]);
+            }
+            Some(other) => rig.redirect(send(&[other]), "inside:9"),
+        };
+        actions.extend(caused);
+    }
+    panic!("the third endpoint was not asked: {actions:?}");
 }
 
 #[test]
@@ -55,11 +74,12 @@ fn a_leader_whose_address_cannot_be_reached_is_found_among_the_endpoints() {
     assert_eq!(second.endpoint, EndpointId(1), "the one that named it has nothing new to say");
     let sent = send(&rig.step(Input::Connected(second)));
     // The second endpoint is a follower too. The client moves on to the third without waiting for the internal address again.
-    let third = connect(&rig.redirect(sent, "inside:9"));
+    let actions = rig.redirect(sent, "inside:9");
+    let third = connect(&actions[..1]);
     assert_eq!(third.endpoint, EndpointId(2));
-    let sent = send(&rig.step(Input::Connected(third)));
+    let sent = redirect_until_third(&mut rig, actions);
     let end = rig.reply(sent, Status::Created, Reason::None);
-    assert!(matches!(end[..], [Action::Done { end: OperationResult::Answered { attempts: 3, .. }, .. }]), "{end:?}");
+    assert!(matches!(end[..], [Action::Done { end: OperationResult::Answered { attempts: 5, .. }, .. }]), "{end:?}");
     // The client remembers the leader's endpoint, even after late redirects from followers.
     assert_eq!(send(&rig.submit(2, Kind::Write)).connection, third);
 }
@@ -72,11 +92,13 @@ fn other_endpoints_are_tried_while_the_leaders_address_drops_packets() {
     let second = connect(&rig.wait());
     assert_eq!((second.endpoint, rig.now), (EndpointId(1), Time(start.0 + 250 * MS)));
     let sent = send(&rig.step(Input::Connected(second)));
-    let third = connect(&rig.redirect(sent, "inside:9"));
+    let actions = rig.redirect(sent, "inside:9");
+    let third = connect(&actions[..1]);
     assert_eq!(third.endpoint, EndpointId(2));
-    // The slow connection opens after all and is used from now on.
-    let sent = send(&rig.step(Input::Connected(inside)));
+    // The slow connection opens after all and is used from the next redirect on.
+    assert_eq!(rig.step(Input::Connected(inside)), []);
     assert_eq!(rig.step(Input::Connected(third)), []);
+    let sent = send(&rig.redirect(send(&actions[1..]), "inside:9"));
     assert_eq!(sent.connection, inside);
     assert!(answered(&rig.reply(sent, Status::Ok, Reason::None)));
 }
@@ -87,19 +109,9 @@ fn a_leader_whose_address_leads_to_another_node_is_found_among_the_endpoints() {
     let mut rig = Rig::new();
     let sent = rig.sent(Kind::Write);
     let inside = connect(&rig.redirect(sent, "inside:9"));
-    let mut actions = rig.step(Input::Connected(inside));
-    for _ in 0..10 {
-        actions = match actions.as_slice() {
-            [] => rig.wait(),
-            [Action::Connect(connection)] => rig.step(Input::Connected(*connection)),
-            [Action::Send { connection, .. }] if connection.endpoint == EndpointId(2) => {
-                assert!(answered(&rig.reply(send(&actions), Status::Ok, Reason::None)));
-                return;
-            }
-            other => rig.redirect(send(other), "inside:9"),
-        };
-    }
-    panic!("the third endpoint was not asked: {actions:?}");
+    let actions = rig.step(Input::Connected(inside));
+    let sent = redirect_until_third(&mut rig, actions);
+    assert!(answered(&rig.reply(sent, Status::Ok, Reason::None)));
 }
 
 /// The leader's process has restarted. No other node leads, and followers still report the old leader.

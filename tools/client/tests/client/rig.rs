@@ -33,6 +33,7 @@ impl Rig {
             endpoints: vec!["a:1".to_owned(), "b:1".to_owned(), "c:1".to_owned()],
             follow_redirects: true,
             sessions: false,
+            may_forward: true,
             connect_timeout: Span(500 * MS),
             read_attempt_timeout: Span(1000 * MS),
             unreachable_patience: None,

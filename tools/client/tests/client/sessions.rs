@@ -141,7 +141,10 @@ fn at_the_follower(rig: &mut Rig) -> Sent {
 fn a_write_waits_for_the_successor_of_a_silent_leader_at_a_follower_c360() {
     let (mut rig, sent) = Rig::open();
     let began = rig.now;
-    let mut asked = at_the_follower(&mut rig);
+    let first = at_the_follower(&mut rig);
+    // The follower does not forward to a leader that has fallen silent.
+    let mut asked = one(&rig.redirect(first, "a:1"));
+    assert_eq!(asked.connection, first.connection);
     while rig.now.0 - began.0 < 1300 * MS {
         assert_eq!(rig.redirect(asked, "a:1"), [], "the election is not over");
         asked = one(&rig.wait());
