@@ -1,7 +1,7 @@
 //! Log commands: the body of an entry of kind `Command`. Commands are deterministic: their result depends only on the state
 //! machine and on the entry's header.
 
-use crate::downtime::DOWNTIME_LEVEL;
+use crate::downtime::{DOWNTIME_LEVEL, TTL_RULES_LEVEL};
 use crate::error::DecodeError;
 use crate::history::{HISTORY_LEVEL, HistoryAction};
 use crate::ids::{Index, Sequence, SessionId};
@@ -212,6 +212,7 @@ impl Leases<'_> {
 pub fn level_of(encoded: &[u8]) -> u32 {
     match encoded.first() {
         Some(kind) if *kind <= crate::codec::LAST_OF_LEVEL_0 => 0,
+        Some(_) if encoded.get(1) == Some(&crate::codec::COUNTS_OUTAGES) => TTL_RULES_LEVEL,
         // The level of this rare command depends on its action, and on its kind of password hash.
         Some(&crate::codec::CHANGE_USERS) => Command::decode(encoded).map_or(USERS_LEVEL, |command| command.level()),
         Some(&crate::codec::LARGE_TRANSACTION) => LARGE_LEVEL,
@@ -228,6 +229,7 @@ impl<'a> Command<'a> {
     /// Returns the feature level that all members need before this command may be appended to the log.
     pub fn level(&self) -> u32 {
         match self {
+            Self::Transaction(transaction) if transaction.counts_outages() => TTL_RULES_LEVEL,
             Self::Transaction(transaction) if transaction.is_large() => LARGE_LEVEL,
             Self::Transaction(transaction) if transaction.is_extended() => HISTORY_LEVEL,
             Self::History(_) | Self::OpenNamedLease { .. } => HISTORY_LEVEL,

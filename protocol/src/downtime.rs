@@ -1,15 +1,19 @@
 //! The time of outages, which the TTLs of keys count in a cluster with a Redis port.
 //!
-//! The deadlines of keys are in *key time*, which is log time plus the cluster's *downtime*. The downtime begins at 0,
-//! and only [`Command::CountDowntime`](crate::command::Command::CountDowntime) raises it.
+//! The deadline of such a key is in *key time*, which is log time plus the cluster's *downtime*. The downtime begins at
+//! 0, and only [`Command::CountDowntime`](crate::command::Command::CountDowntime) raises it.
 
 use crate::LogTime;
 use crate::error::DecodeError;
 use crate::frame::{self, Frame, Out};
 use crate::kind::Kind;
+use crate::transaction::Expiry;
 
-/// The feature level that a downtime needs. A [`ClockReport`] is sent only to a node that supports it.
+/// The feature level that a downtime needs.
 pub const DOWNTIME_LEVEL: u32 = 11;
+/// The feature level from which [`Ttl::For`](crate::transaction::Ttl::For) sets a deadline in log time, which no wall
+/// clock can bring forward. Below it, all deadlines are in key time.
+pub const TTL_RULES_LEVEL: u32 = 12;
 /// Stands for the logged offset of a cluster that has not logged the time yet.
 pub const NO_OFFSET: i64 = i64::MIN;
 
@@ -35,12 +39,42 @@ pub struct Estimate {
     pub logged_offset: i64,
 }
 
-impl LogTime {
-    /// Converts a log time to the key time of a cluster with this downtime.
+/// One moment on the two clocks in which keys have their deadlines.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct KeyClock {
+    /// The log time.
+    pub log_time: LogTime,
+    /// How far the key time is ahead of it.
+    pub downtime_ms: u64,
+}
+
+impl KeyClock {
+    /// Returns the key time.
     #[inline]
-    #[must_use]
-    pub fn with_downtime(self, downtime_ms: u64) -> LogTime {
-        LogTime(self.0.saturating_add(downtime_ms))
+    pub fn key_time(self) -> LogTime {
+        LogTime(self.log_time.0.saturating_add(self.downtime_ms))
+    }
+
+    /// Returns the key time at which a key expires if no further outage is counted, or `None` if it has no deadline.
+    #[inline]
+    pub fn deadline(self, ends: Expiry) -> Option<LogTime> {
+        match ends {
+            Expiry::At(key_time) => Some(key_time),
+            Expiry::AtLogTime(log_time) => Some(KeyClock { log_time, ..self }.key_time()),
+            _ => None,
+        }
+    }
+
+    /// Returns the milliseconds until a key's deadline, if it has one.
+    #[inline]
+    pub fn left_ms(self, ends: Expiry) -> Option<u64> {
+        self.deadline(ends).map(|deadline| deadline.0.saturating_sub(self.key_time().0))
+    }
+
+    /// Returns whether a key has a deadline that has passed.
+    #[inline]
+    pub fn has_passed(self, ends: Expiry) -> bool {
+        self.left_ms(ends) == Some(0)
     }
 }
 

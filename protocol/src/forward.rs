@@ -6,10 +6,6 @@ use crate::ids::{Sequence, SessionId, UserId};
 use crate::reply::Reason;
 use crate::transaction::StepResult;
 
-/// A node that announces this feature level forwards the writes of native clients, and executes them as the leader. The
-/// cluster need not have reached the level.
-pub const NATIVE_FORWARDING_LEVEL: u32 = 11;
-
 /// A write that is forwarded to the leader.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Write {

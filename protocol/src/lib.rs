@@ -108,10 +108,11 @@ pub const VERSION_MAX: u16 = 1;
 ///    this level only with the first of them.
 /// 10. Two voters can have a [witness](pair). A cluster reaches this level only when one is set.
 /// 11. The TTLs of keys count a [downtime]. A cluster reaches this level only after an outage, and with a Redis port.
-///     A node that announces it also [forwards native writes](forward::NATIVE_FORWARDING_LEVEL).
-pub const FEATURE_LEVEL: u32 = 11;
-/// The feature level to which a leader raises its cluster before it logs a command. Lower levels occur only in stored
-/// data, and under a leader of version 0.9.0.
+/// 12. A new cluster begins at this level, and any other reaches it some days after its upgrade.
+///     - A transaction's TTLs [count no downtime](downtime::TTL_RULES_LEVEL), unless they ask for that.
+///     - The state records whether it has had a large transaction.
+pub const FEATURE_LEVEL: u32 = 12;
+/// The lowest feature level at which a leader logs a command. Lower levels occur only in stored data.
 pub const BASE_LEVEL: u32 = 8;
-/// The lowest feature level that a peer must support. Version 0.9.0 is the first to announce it.
-pub const PEER_LEVEL_MIN: u32 = 10;
+/// The lowest feature level that a peer must support. Version 0.10.0 is the first to announce it.
+pub const PEER_LEVEL_MIN: u32 = 11;

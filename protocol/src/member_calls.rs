@@ -81,8 +81,6 @@ pub enum CallError {
     TooManyMembers = 11,
     /// The names and URLs exceed their size limit.
     TooLarge = 12,
-    /// The cluster cannot use [`ROSTER_LEVEL`](crate::roster::ROSTER_LEVEL) yet.
-    Version = 13,
     /// Other changes have kept the leader busy.
     Busy = 14,
 }

@@ -40,6 +40,8 @@ pub enum MemberAction<'a> {
         /// `host:port` for peers.
         peer_address: &'a str,
     },
+    /// Raises the cluster's feature level to the highest that the leader supports. The node and the disk id are ignored.
+    RaiseLevel,
 }
 
 /// The cluster's members, as known to one node.

@@ -1,12 +1,9 @@
-//! Recognises the facts that version 0.9.0 sends only as text. No other code reads a node's sentences.
+//! Recognises the facts that a REFUSAL has only as text. No other code reads a node's sentences.
 //!
-//! - The status of 0.9.0 has no [causes](crate::cause), so [`causes_of_finding`] derives them. A later node sends its
-//!   causes, and its texts are read only if a node of 0.9.0 has passed them on without those.
-//! - A REFUSAL has the same fields in every version, so the phrases that [`RefusalFacts`], [`absent_members`] and
-//!   [`take_cluster`] look for are part of the peer protocol. A sender writes them with the constants and functions of
-//!   this module.
+//! The phrases that [`RefusalFacts`], [`absent_members`] and [`take_cluster`] look for are part of the peer protocol. A
+//! sender writes them with the constants and functions of this module.
 
-use crate::cause::{Advice, FindingCause, PeerRefusal, RefusalSpan};
+use crate::cause::{Advice, FindingCause, RefusalSpan};
 use crate::{ClusterId, NodeId};
 
 /// The refused node must store the refusal.
@@ -74,7 +71,7 @@ pub fn also_absent(members: &[NodeId]) -> String {
     format!("{ALSO_ABSENT}{}", names.join(", "))
 }
 
-/// The members that [`also_absent`] has named in the text of a REFUSAL. Version 0.9.0 names none.
+/// The members that [`also_absent`] has named in the text of a REFUSAL.
 pub fn absent_members(text: &str) -> Vec<NodeId> {
     let Some((_, rest)) = text.split_once(ALSO_ABSENT) else { return Vec::new() };
     let names = rest.split_once('.').map_or(rest, |(names, _)| names);
@@ -94,15 +91,7 @@ pub fn take_cluster(text: &mut String) -> Option<ClusterId> {
     Some(cluster)
 }
 
-/// The causes of a finding of version 0.9.0.
-pub fn causes_of_finding(text: &str) -> Vec<FindingCause> {
-    [pair_waits(text), not_connected(text), refuses(text), refused_by(text), advice(text)]
-        .into_iter()
-        .flatten()
-        .collect()
-}
-
-/// The way out at the end of a REFUSAL, or of a finding of version 0.9.0.
+/// The way out at the end of a REFUSAL.
 pub fn advice(text: &str) -> Option<FindingCause> {
     // The advice to recover is appended to a refusal, and overrules the advice in it.
     if let Some((before, _)) = text.split_once(NO_CURRENT_MAJORITY) {
@@ -111,31 +100,6 @@ pub fn advice(text: &str) -> Option<FindingCause> {
     let (command, advice) = ADMISSIONS.iter().find_map(|(words, advice)| Some((text.find(words)?, *advice)))?;
     let clause = [". ", "; "].iter().filter_map(|end| text[..command].rfind(end)).max();
     Some(FindingCause::advice_after(&text[..clause.unwrap_or(text.len())], advice))
-}
-
-fn pair_waits(text: &str) -> Option<FindingCause> {
-    text.starts_with("no leader: ").then_some(FindingCause::PairWaits)
-}
-
-/// Reads "not connected: node 1" and "not connected: nodes 1, 2".
-fn not_connected(text: &str) -> Option<FindingCause> {
-    let nodes = text.strip_prefix("not connected: ")?;
-    Some(FindingCause::NotConnected(nodes.split([' ', ',']).filter_map(node_id).collect()))
-}
-
-fn refuses(text: &str) -> Option<FindingCause> {
-    let (refused, span, why) = split_refusal(text)?;
-    Some(FindingCause::Refuses(PeerRefusal::explained_after(text.strip_suffix(why)?, refused, span)))
-}
-
-/// Reads "node 0 refuses this node: WHY", where WHY may have the head of a refusal.
-fn refused_by(text: &str) -> Option<FindingCause> {
-    let (by, rest) = text.strip_prefix("node ")?.split_once(" refuses this node: ")?;
-    let (span, why) = match split_refusal(rest) {
-        Some((_, span, why)) => (span, why),
-        None => (RefusalSpan::Indefinite, rest),
-    };
-    Some(FindingCause::RefusedBy(PeerRefusal::explained_after(text.strip_suffix(why)?, node_id(by)?, span)))
 }
 
 fn other_cluster(text: &str) -> Option<ClusterId> {

@@ -448,12 +448,19 @@ pub struct NodeStatus {
     pub notes: Vec<String>,
     /// Named counters, for display and for scripts. Newer versions may add counters.
     pub counters: Vec<(String, u64)>,
-    /// The node's build information. All fields are empty if the node is too old to report it.
+    /// The node's build information.
     pub build: Build,
     /// The causes of the findings, each with the number of its finding. The notes are numbered from 0, and the counters
-    /// named `notes_of_KIND:TEXT` follow. It is `None` from version 0.9.0, and lacks the causes that only a later version
-    /// knows.
-    pub causes: Option<Vec<(u32, FindingCause)>>,
+    /// named `notes_of_KIND:TEXT` follow. The causes that only a later version knows are left out.
+    pub causes: Vec<(u32, FindingCause)>,
+}
+
+impl NodeStatus {
+    /// Returns the value of the counter with this name.
+    #[doc(hidden)]
+    pub fn counter(&self, name: &str) -> Option<u64> {
+        self.counters.iter().find(|(own, _)| own == name).map(|(_, value)| *value)
+    }
 }
 
 /// The version of a node's binary and of the formats that it writes.

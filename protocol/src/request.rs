@@ -37,8 +37,7 @@ pub struct RequestHeader {
     pub deadline_ms: u32,
     /// Requests a [receipt](crate::receipt) in the reply's trailer. The server may omit the receipt.
     pub explain: bool,
-    /// Asks a follower to forward a write to the leader, instead of redirecting the client. Only a node that has
-    /// announced [`NATIVE_FORWARDING_LEVEL`](crate::forward::NATIVE_FORWARDING_LEVEL) knows this flag.
+    /// Asks a follower to forward a write to the leader, instead of redirecting the client.
     pub forward: bool,
     /// The consistency level, if the request is a read.
     pub read_mode: ReadMode,

@@ -6,6 +6,7 @@
 
 use crate::ids::Index;
 use crate::reply::{KeyExpiry, Versioned};
+use crate::transaction::Expiry;
 
 /// The feature level from which revisions have a time and an author.
 pub const STAMPS_LEVEL: u32 = 7;
@@ -165,5 +166,28 @@ impl RevisionSummary {
         self.created = self.created.saturating_add(part.created);
         self.changed = self.changed.saturating_add(part.changed);
         self.removed = self.removed.saturating_add(part.removed);
+    }
+}
+
+impl DifferencePage<'_> {
+    /// Returns the trailer of the page's reply. It has a byte for each key, which is 1 if the earlier value has
+    /// [`Expiry::AtLogTime`]. It is empty if none has.
+    pub fn trailer(&self) -> Vec<u8> {
+        let is_in_log_time = |(_, expiry): (_, KeyExpiry)| matches!(expiry.ends, Expiry::AtLogTime(_));
+        let flags = self.differences.iter().map(|difference| difference.before.value.is_some_and(is_in_log_time));
+        if flags.clone().any(|flag| flag) { flags.map(u8::from).collect() } else { Vec::new() }
+    }
+
+    /// Adds what [`DifferencePage::trailer`] says to a decoded page.
+    #[must_use]
+    pub fn with_trailer(mut self, trailer: &[u8]) -> Self {
+        for (difference, _) in self.differences.iter_mut().zip(trailer).filter(|(_, flag)| **flag == 1) {
+            if let Some((_, expiry)) = &mut difference.before.value
+                && let Expiry::At(time) = expiry.ends
+            {
+                expiry.ends = Expiry::AtLogTime(time);
+            }
+        }
+        self
     }
 }

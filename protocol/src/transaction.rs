@@ -25,6 +25,9 @@ pub enum Expiry {
     Never,
     /// The key expires when the cluster's time reaches this value.
     At(LogTime),
+    /// Like [`Expiry::At`], but no outage brings the expiry forward. Replies report such a key as [`Expiry::At`].
+    #[doc(hidden)]
+    AtLogTime(LogTime),
     /// The key belongs to this lease and is removed when the lease expires or is closed.
     With(SessionId),
     /// The key belongs to a [named lease](crate::command::Command::OpenNamedLease). Only the result of [`Action::ReadRange`] has the name. All
@@ -48,6 +51,9 @@ pub enum Ttl {
     Forever,
     /// The key expires this number of milliseconds after the write.
     For(u64),
+    /// Like [`Ttl::For`], but by the rule of the Redis port: the time runs on while the cluster is down.
+    #[doc(hidden)]
+    CountingOutages(u64),
     /// The key belongs to this lease. If the key belonged to another lease or to none, it gets a new create revision.
     With(SessionId),
     /// The key belongs to the [named lease](crate::command::Command::OpenNamedLease) with this name, and keeps its create revision.
@@ -186,6 +192,7 @@ pub(crate) struct Totals {
     steps: u16,
     nesting: u8,
     is_extended: bool,
+    counts_outages: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -302,8 +309,14 @@ impl Expiry {
     pub fn lease(self) -> Option<SessionId> {
         match self {
             Self::With(lease) | Self::Named { lease, .. } => Some(lease),
-            Self::Never | Self::At(_) => None,
+            Self::Never | Self::At(_) | Self::AtLogTime(_) => None,
         }
+    }
+
+    /// Returns whether the key has a time to live of its own.
+    #[doc(hidden)]
+    pub fn has_deadline(self) -> bool {
+        matches!(self, Self::At(_) | Self::AtLogTime(_))
     }
 
     /// Returns the name of the lease that owns the key, or 0 if the key has no named lease.
@@ -336,7 +349,11 @@ impl Totals {
                 Totals { steps: totals.steps + 1, nesting: totals.nesting + 1, is_extended: true, ..totals }
             }
             Action::ReadRange(_) | Action::RemoveRange { .. } => Totals { is_extended: true, ..one },
-            _ => Totals { is_extended: matches!(step.lasts, Ttl::Named(_)), ..one },
+            _ => Totals {
+                is_extended: matches!(step.lasts, Ttl::Named(_)),
+                counts_outages: matches!(step.lasts, Ttl::CountingOutages(_)),
+                ..one
+            },
         })
     }
 
@@ -346,6 +363,7 @@ impl Totals {
             steps: self.steps.saturating_add(more.steps),
             nesting: self.nesting.max(more.nesting),
             is_extended: self.is_extended || more.is_extended,
+            counts_outages: self.counts_outages || more.counts_outages,
         };
         (usize::from(sum.conditions.max(sum.steps)) <= LARGE_STEPS_MAX && usize::from(sum.nesting) <= NESTING_MAX)
             .then_some(sum)
@@ -423,7 +441,7 @@ impl<'a> Step<'a> {
         match self.lasts {
             Ttl::AsBefore => true,
             Ttl::Forever => leaves_a_key,
-            Ttl::For(number) | Ttl::Named(number) => leaves_a_key && number > 0,
+            Ttl::For(number) | Ttl::CountingOutages(number) | Ttl::Named(number) => leaves_a_key && number > 0,
             Ttl::With(session) => leaves_a_key && session.0 > 0,
         }
     }
@@ -471,6 +489,11 @@ impl<'a> Transaction<'a> {
     /// [`LARGE_LEVEL`]. See [`TransactionBuilder::make_large`] and [`TransactionBuilder::allow_more_steps`].
     pub fn is_large(&self) -> bool {
         self.is_large
+    }
+
+    /// Returns whether a step has [`Ttl::CountingOutages`].
+    pub(crate) fn counts_outages(&self) -> bool {
+        self.totals.counts_outages
     }
 
     /// Returns whether any step can change a key.

@@ -30,8 +30,7 @@ pub(crate) const BYTES_MAX: u64 = 64 << 20;
 /// A command whose time is this far from what the archiver's clock allows has none. One wrong clock would otherwise
 /// make all times up to the one that it has shown ambiguous.
 const CLOCK_ERROR_MS_MAX: u64 = 60_000;
-pub(crate) const TIMES_HINT: &str =
-    "times need clocks that agree within a minute, and feature level 7, which the nodes' setting `archives` turns on";
+pub(crate) const TIMES_HINT: &str = "times need clocks that agree within a minute, and the nodes' setting `archives`";
 
 /// A chunk that is being filled.
 pub(crate) struct OpenChunk {

@@ -220,7 +220,7 @@ impl RemoteNode {
 
     fn snapshot_index(&mut self) -> Result<Index, Error> {
         let status = self.client.status_of(&self.address).map_err(|error| failed(&error))?;
-        Ok(Index(status.counters.iter().find(|(name, _)| name == "snapshot_index").map_or(0, |(_, index)| *index)))
+        Ok(Index(status.counter("snapshot_index").unwrap_or(0)))
     }
 }
 

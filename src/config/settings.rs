@@ -118,7 +118,7 @@ settings! {
     #[arg(long, env = "RAFTKV_REPLACE_LOST_DISK", value_parser = reader::<OptionalTimeout>("replace-lost-disk"), value_name = "TIME")]
     replace_lost_disk: OptionalTimeout =
         FIXED.millis(limits::REPLACE_LOST_DISK_MS_MIN, limits::REPLACE_LOST_DISK_MS_MAX),
-    /// `hold`: refuse large requests and a witness, and count no outage, if that would raise the feature level; `auto`: raise it [default: auto]
+    /// `hold`: keep the feature level, and do without what needs a higher one; `auto`: raise it on demand, and three days after an upgrade [default: auto]
     #[arg(long, env = "RAFTKV_CLUSTER_LEVEL", value_parser = reader::<ClusterLevel>("cluster-level"), value_name = "MODE")]
     cluster_level: ClusterLevel = RELOADS,
     /// A leader hands over to a fit voter with a higher number, from 0 to 100 [default: 50]

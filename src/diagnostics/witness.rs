@@ -94,7 +94,7 @@ pub struct NodeWitness {
     pub reaches_witness: bool,
     /// The node could go on alone if the other voter failed now.
     pub can_take_over: bool,
-    /// The node's setting `witness`, with the id 0. Version 0.9.0 has none.
+    /// The node's setting `witness`, with the id 0.
     pub setting: Option<WitnessPlace>,
     /// Present if the query has named a trial.
     pub trial: Option<Trial>,

@@ -25,6 +25,8 @@ pub const RESTORED_COUNTER: &str = "restored_founder";
 pub const LAST_TERM_COUNTER: &str = "last_log_term";
 /// The status counter with the leader's commit index. Only a node whose log lacks committed entries has it.
 pub const LEADER_COMMIT_COUNTER: &str = "leader_commit_index";
+/// The status counter with a node's estimate of the log time.
+pub const LOG_TIME_COUNTER: &str = "log_time_ms";
 /// The status counter of a node that knows of no majority whose disks store entries.
 pub const CANNOT_COMMIT_COUNTER: &str = "cannot_commit";
 /// The status counter with a node's leader priority, unless that is the default.

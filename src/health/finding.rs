@@ -2,9 +2,9 @@
 
 use std::fmt;
 
+use protocol::NodeId;
 use protocol::cause::{Advice, FindingCause};
 use protocol::reply::NodeStatus;
-use protocol::{NodeId, phrases};
 use serde::{Serialize, Serializer};
 
 macro_rules! kinds {
@@ -92,7 +92,7 @@ kinds! {
     NoWitness = "no_witness";
     /// The cluster has another witness than a node's setting names.
     WitnessDiffers = "witness_differs";
-    /// A member does not refuse the same certificates as the others, or is too old to say.
+    /// A member does not refuse the same certificates as the others.
     RevocationsDiffer = "revocations_differ";
     /// A node has logged that one of its protections is not in full force.
     Weakened = "weakened";
@@ -108,6 +108,8 @@ kinds! {
     SettingDiffers = "setting_differs";
     /// A changed setting takes effect at the next start.
     RestartNeeded = "restart_needed";
+    /// All members are upgraded, so the feature level is about to rise.
+    LevelRises = "level_rises";
     /// An archive is not known to restore any time of the last five minutes, its newest writes have no times, or a base
     /// or a deletion is overdue.
     ArchiveStale = "archive_stale";
@@ -150,6 +152,7 @@ impl Kind {
                 | StillAlone
                 | SettingDiffers
                 | RestartNeeded
+                | LevelRises
                 | ArchiveStale
                 | ArchiveGap
                 | ClockJumped
@@ -214,6 +217,10 @@ impl Kind {
                 "`raftkv lease list` shows the leases; close those that are not needed, or let keys share one"
             }
             Kind::RateLimited => "`raftkv top --slow` shows whose, and `raftkv clients limit` lists the limits",
+            Kind::LevelRises => {
+                "upgrade any archiver before that; `raftkv upgrade finish` raises it now, and `cluster-level = \"hold\"` \
+                 keeps it"
+            }
             Kind::ArchiveStale => "check its archiver; to retire it, restart the nodes without it in `archives`",
             Kind::ArchiveGap => {
                 "`raftkv archive status` shows what is left; check the archiver's log, and the nodes' free space"
@@ -339,7 +346,7 @@ impl Finding {
         for (number, finding) in (0..).zip(with_notes.iter().chain(&without_notes)) {
             causes.extend(finding.causes.iter().map(|cause| (number, cause.clone())));
         }
-        status.causes = Some(causes);
+        status.causes = causes;
         for Finding { kind, text, .. } in without_notes {
             status.counters.push((format!("{}:{text}", kind.counter()), 1));
         }
@@ -364,10 +371,8 @@ impl Finding {
         for (number, (kind, text)) in (0..).zip(notes.chain(warnings)) {
             // A warning of an unknown kind is left out, but has its number.
             let Some(kind) = kind else { continue };
-            let causes = match &status.causes {
-                Some(all) => all.iter().filter(|(of, _)| *of == number).map(|(_, cause)| cause.clone()).collect(),
-                None => phrases::causes_of_finding(text),
-            };
+            let own = status.causes.iter().filter(|(of, _)| *of == number);
+            let causes = own.map(|(_, cause)| cause.clone()).collect();
             let finding = Finding { causes, ..Finding::new(kind, text).of(status.id) };
             findings.push(if status.leader.is_some() { finding } else { finding.without_leader() });
         }

@@ -48,9 +48,11 @@ mod tests {
 
     fn node(id: u32, role: Role, own: &[(Kind, &str)]) -> Node {
         let mut status = NodeStatus { id: NodeId(id), cluster: ClusterId(1), role, ..NodeStatus::default() };
-        Finding::report(own.iter().map(|(kind, text)| Finding::new(*kind, *text)).collect(), &mut status);
-        // As from version 0.9.0, the causes are in the texts.
-        status.causes = None;
+        let finding = |&(kind, text): &(Kind, &str)| Finding {
+            causes: Vec::from_iter(protocol::phrases::advice(text)),
+            ..Finding::new(kind, text)
+        };
+        Finding::report(own.iter().map(finding).collect(), &mut status);
         Node { id: Some(id), address: String::new(), status: Some(status), denied: None }
     }
 

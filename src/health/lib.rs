@@ -18,8 +18,8 @@ mod waiting_log;
 
 pub use cluster::{
     ARCHIVE_LAG_MS_MAX, ARCHIVE_LAG_PREFIX, CANNOT_COMMIT_COUNTER, LAST_TERM_COUNTER, LEADER_COMMIT_COUNTER,
-    LIMITED_COUNTER, Node, OPEN_COUNTER, PRIORITY_COUNTER, QUOTA_COUNTER, RESTORED_COUNTER, archive_lags, behind,
-    judge, stale_archive, unreachable_counter,
+    LIMITED_COUNTER, LOG_TIME_COUNTER, Node, OPEN_COUNTER, PRIORITY_COUNTER, QUOTA_COUNTER, RESTORED_COUNTER,
+    archive_lags, behind, judge, stale_archive, unreachable_counter,
 };
 pub use finding::{Finding, Kind, STALLED, named};
 pub use freeze::WRITABLE_AGAIN;

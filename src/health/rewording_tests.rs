@@ -9,7 +9,7 @@ use crate::{Finding, Kind, LAST_TERM_COUNTER, Node, judge, summarise};
 /// Makes the text of a finding, or of a part of one, from a label.
 type Wording = fn(&str) -> String;
 
-/// The first wording has none of the phrases of version 0.9.0. The others put them where they are not true.
+/// The first wording has none of the phrases of the real texts. The others put them where they are not true.
 const WORDINGS: [Wording; 6] = [
     |label| format!("<{label}>"),
     |label| format!("no leader: <{label}>"),

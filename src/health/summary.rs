@@ -176,28 +176,47 @@ fn shared_sentences(findings: &[&Finding]) -> usize {
 
 #[cfg(test)]
 mod tests {
+    use protocol::NodeId;
+    use protocol::cause::{PeerRefusal, RefusalSpan};
+
     use super::*;
 
-    fn summary(findings: &[(Kind, &[u32], &str)]) -> Vec<String> {
-        let finding = |&(kind, nodes, text): &(Kind, &[u32], &str)| Finding {
-            nodes: nodes.to_vec(),
-            causes: protocol::phrases::causes_of_finding(text),
-            ..Finding::new(kind, text)
-        };
-        summarise(&Vec::from_iter(findings.iter().map(finding)))
+    fn of(node: u32, kind: Kind, text: &str) -> Finding {
+        Finding::new(kind, text).of(NodeId(node))
+    }
+
+    fn not_connected(node: u32, others: [u32; 2]) -> Finding {
+        let text = format!("not connected: nodes {}, {}", others[0], others[1]);
+        of(node, Kind::NotConnected, &text).because(FindingCause::NotConnected(others.map(NodeId).into()))
+    }
+
+    /// The findings of the refusing and of the refused node.
+    fn refusal(by: u32, node: u32, span: RefusalSpan, why: &str) -> [Finding; 2] {
+        let head = format!("refused node {node}{span}: ");
+        let refuses = FindingCause::Refuses(PeerRefusal::explained_after(&head, NodeId(node), span));
+        let shown = format!("node {by} refuses this node: {head}");
+        let refused_by = FindingCause::RefusedBy(PeerRefusal::explained_after(&shown, NodeId(by), span));
+        [
+            of(by, Kind::Refused, &(head + why)).because(refuses),
+            of(node, Kind::Refused, &(shown + why)).because(refused_by),
+        ]
     }
 
     #[test]
     fn a_refusal_stands_once_and_before_its_effects() {
-        let said = summary(&[
-            (Kind::NoLeader, &[], "no leader"),
-            (Kind::NotConnected, &[0], "not connected: nodes 1, 2"),
-            (Kind::NotConnected, &[1], "not connected: nodes 0, 2"),
-            (Kind::Refused, &[1], "node 0 refuses this node: refused node 1 for now: it is old"),
-            (Kind::Refused, &[0], "refused node 1 for now: it is old. Recover"),
-            (Kind::Refused, &[0], "refused node 2 for now: it is old. Recover"),
-            (Kind::Refused, &[2], "node 0 refuses this node: refused node 2 for now: it is old"),
-            (Kind::EtcdCopy, &[0], "etcd's files are there"),
+        let [[mut refuses_1, refused_1], [mut refuses_2, refused_2]] =
+            [1, 2].map(|node| refusal(0, node, RefusalSpan::ForNow, "it is old"));
+        refuses_1.text += ". Recover";
+        refuses_2.text += ". Recover";
+        let said = summarise(&[
+            Finding::new(Kind::NoLeader, "no leader"),
+            not_connected(0, [1, 2]),
+            not_connected(1, [0, 2]),
+            refused_1,
+            refuses_1,
+            refuses_2,
+            refused_2,
+            of(0, Kind::EtcdCopy, "etcd's files are there"),
         ]);
         assert_eq!(said[..2], ["node 0: refused nodes 1, 2 for now: it is old. Recover", "no leader"]);
         assert!(said[2].starts_with("node 1: not connected: nodes 0, 2; check"), "no refusal explains this: {said:?}");
@@ -206,11 +225,9 @@ mod tests {
 
     #[test]
     fn a_refusal_names_also_the_nodes_that_do_not_answer() {
-        let said = summary(&[
-            (Kind::Refused, &[0], "refused node 1: its disk is new"),
-            (Kind::Refused, &[1], "node 2 refuses this node: its disk is new"),
-            (Kind::Refused, &[0], "refused the node at a:1: it has no data"),
-        ]);
+        let [refuses, _] = refusal(0, 1, RefusalSpan::Indefinite, "its disk is new");
+        let [_, refused] = refusal(2, 1, RefusalSpan::Indefinite, "its disk is new");
+        let said = summarise(&[refuses, refused, of(0, Kind::Refused, "refused the node at a:1: it has no data")]);
         assert_eq!(
             said,
             ["nodes 0, 2: refused node 1: its disk is new", "node 0: refused the node at a:1: it has no data"]
@@ -219,15 +236,17 @@ mod tests {
 
     #[test]
     fn missing_connections_without_any_ids_are_still_shown() {
-        let said = summary(&[(Kind::NotConnected, &[0], "not connected: everyone")]);
+        let said = summarise(&[
+            of(0, Kind::NotConnected, "not connected: everyone").because(FindingCause::NotConnected(Vec::new()))
+        ]);
         assert!(said.iter().any(|paragraph| paragraph.contains("not connected: everyone")), "{said:?}");
     }
 
     #[test]
     fn only_the_sentences_that_differ_stand_for_each_node() {
-        let said = summary(&[
-            (Kind::PastLoss, &[1], "it is a copy. Take care. Remove /one"),
-            (Kind::PastLoss, &[2], "it is a copy. Take care. Remove /two"),
+        let said = summarise(&[
+            of(1, Kind::PastLoss, "it is a copy. Take care. Remove /one"),
+            of(2, Kind::PastLoss, "it is a copy. Take care. Remove /two"),
         ]);
         assert_eq!(said, ["nodes 1, 2: it is a copy. Take care", "node 1: Remove /one", "node 2: Remove /two"]);
     }

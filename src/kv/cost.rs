@@ -96,7 +96,7 @@ impl Store {
     /// Returns the most that `command` allocates, whichever of its steps run.
     #[inline]
     pub fn cost(&self, command: &Command<'_>) -> Cost {
-        size::allocated(command, self.level, |key| self.value_bytes(key))
+        size::allocated(command, self.value_bytes_max(), |key| self.value_bytes(key))
     }
 
     /// The length of a key's value, or 0 if the key is missing.
@@ -182,5 +182,32 @@ mod tests {
             );
         }
         assert_eq!((store.digest(), store.level()), (unlimited.digest(), 0), "memory never changes a result");
+    }
+
+    #[test]
+    fn at_level_12_a_copy_is_taken_for_a_large_one_only_after_a_large_transaction_c260() {
+        let cost_of_copy = |store: &mut Store| {
+            let loaded = Store::restore(crate::for_tests::reloaded(store));
+            let mut copy = crate::for_tests::of_steps(&[keep(b"key")]);
+            let [own, reloaded] = [&*store, &loaded].map(|store| store.cost(&Command::Transaction(copy.transaction())));
+            assert_eq!(own, reloaded);
+            own.bytes_max
+        };
+        let through = |levels: &[u32]| {
+            let mut store = Store::new();
+            crate::for_tests::execute(&mut store, &crate::for_tests::update(b"key", b"value"));
+            levels.iter().for_each(|level| store.reach_level(store.applied(), *level));
+            store
+        };
+        let [usual, large] = [8, 9].map(|level| cost_of_copy(&mut through(&[level])));
+        assert!(usual < large);
+        let at_12 = [&[12][..], &[8, 12], &[9, 12], &[11, 12, 12]].map(|levels| cost_of_copy(&mut through(levels)));
+        assert_eq!(at_12, [usual, usual, large, large]);
+
+        let mut store = through(&[12]);
+        let mut builder = crate::for_tests::of_steps(&[keep(b"key")]);
+        builder.make_large();
+        crate::for_tests::execute(&mut store, &Command::Transaction(builder.transaction()));
+        assert_eq!(cost_of_copy(&mut store), large);
     }
 }

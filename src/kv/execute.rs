@@ -12,7 +12,7 @@ use protocol::transaction::{LARGE_LEVEL, Transaction, Ttl};
 use protocol::{Index, LogTime, SessionId};
 
 use super::cost::Grant;
-use super::operations::Applying;
+use super::operations::{Applying, TtlRules};
 use super::sessions::{Lease, Origin};
 use super::transaction::{self, Progress};
 use super::{Executed, Outcome, Reply, Store, Users};
@@ -120,6 +120,7 @@ impl Store {
                 self.remove_expired(revision, origin.log_time)
             }
             Command::CountDowntime { total_ms } => {
+                self.undated_downtime_ms += total_ms.saturating_sub(self.downtime_ms);
                 self.downtime_ms = self.downtime_ms.max(*total_ms);
                 Outcome::Ended
             }
@@ -149,6 +150,7 @@ impl Store {
             Command::Transaction(transaction) if self.sessions.is_new(origin, revision) => {
                 if transaction.is_large() {
                     self.level = self.level.max(LARGE_LEVEL);
+                    self.has_large = self.level >= crate::LARGE_RECORDED_LEVEL;
                 } else if transaction.is_extended() {
                     self.level = self.level.max(HISTORY_LEVEL);
                 }
@@ -167,8 +169,8 @@ impl Store {
         transaction: &Transaction<'_>,
         mut progress: Progress,
     ) -> Option<Reply> {
-        let mut applying =
-            Applying::new(&mut self.list, &mut self.expiries, revision, origin.log_time, self.downtime_ms);
+        let rules = self.ttl_rules(origin.log_time);
+        let mut applying = Applying::new(&mut self.list, &mut self.expiries, revision, rules);
         let result = applying.transaction(transaction, &mut progress, &mut self.allowance, &mut self.grant);
         let keys = applying.keys;
         self.count(keys);
@@ -178,13 +180,18 @@ impl Store {
 
     /// Removes the next keys of the leases that this entry has closed. Returns the entry's `reply` once none are left.
     fn remove_closed(&mut self, revision: Index, log_time: LogTime, reply: Reply) -> Option<Reply> {
-        let removed = Applying::new(&mut self.list, &mut self.expiries, revision, log_time, self.downtime_ms)
-            .remove_closed(self.allowance);
+        let rules = self.ttl_rules(log_time);
+        let removed = Applying::new(&mut self.list, &mut self.expiries, revision, rules).remove_closed(self.allowance);
         (self.keys, self.allowance) = (self.keys - removed, self.allowance - removed);
         if self.expiries.is_closing() {
             return self.pause(Unfinished::Closing(reply));
         }
         Some(reply)
+    }
+
+    #[inline]
+    fn ttl_rules(&self, log_time: LogTime) -> TtlRules {
+        TtlRules { clock: self.clock(log_time), level: self.level }
     }
 
     fn pause(&mut self, unfinished: Unfinished) -> Option<Reply> {
@@ -221,7 +228,8 @@ impl Store {
 
     /// Removes expired keys and leases in deadline order, up to the limit for one entry (C-50).
     fn remove_expired(&mut self, revision: Index, log_time: LogTime) -> Outcome {
-        let mut applying = Applying::new(&mut self.list, &mut self.expiries, revision, log_time, self.downtime_ms);
+        let rules = self.ttl_rules(log_time);
+        let mut applying = Applying::new(&mut self.list, &mut self.expiries, revision, rules);
         let mut left = crate::limits::KEYS_EXPIRED_PER_ENTRY - applying.remove_expired();
         let keys = applying.keys;
         self.count(keys);
@@ -251,8 +259,8 @@ impl Store {
         origin: Origin,
         execute: impl FnOnce(&mut Applying<'_>, &mut Arc<Users>) -> (Outcome, Option<transaction::Results>),
     ) -> Executed {
-        let mut applying =
-            Applying::new(&mut self.list, &mut self.expiries, revision, origin.log_time, self.downtime_ms);
+        let rules = self.ttl_rules(origin.log_time);
+        let mut applying = Applying::new(&mut self.list, &mut self.expiries, revision, rules);
         let executed;
         (executed, self.results) =
             self.sessions.execute_once(origin, revision, || execute(&mut applying, &mut self.users));

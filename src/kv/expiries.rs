@@ -4,6 +4,7 @@
 use std::collections::VecDeque;
 
 use base::pool::{CountedHeap, CowVec};
+use protocol::downtime::KeyClock;
 use protocol::transaction::{Expiry, Ttl};
 use protocol::{LogTime, SessionId};
 
@@ -12,7 +13,8 @@ use super::table::{Key, Movable, Row, Table, TableMemory};
 /// Expiring keys, indexed by deadline and by lease.
 #[derive(Debug, Default)]
 pub(super) struct Expiries {
-    deadlines: Table<Expiring<LogTime>>,
+    in_key_time: DeadlineIndex,
+    in_log_time: DeadlineIndex,
     /// The keys of the leases in `owners` and `closing`.
     owned: Table<Expiring<SessionId>>,
     /// The open leases.
@@ -21,7 +23,14 @@ pub(super) struct Expiries {
     named: Table<(u64, SessionId)>,
     /// The leases that the current entry has closed, until their keys are removed from the store.
     closing: VecDeque<SessionId>,
-    deadline_sum: u128,
+}
+
+/// The keys whose deadlines are on one clock.
+#[derive(Debug, Default)]
+struct DeadlineIndex {
+    keys: Table<Expiring<LogTime>>,
+    /// The sum of the deadlines.
+    sum: u128,
 }
 
 /// A key with its deadline or its lease.
@@ -45,7 +54,7 @@ struct Owner {
 pub struct Deadlines {
     /// The number of keys that have a deadline.
     pub keys: u64,
-    /// The mean deadline, or 0 if no key has one.
+    /// The mean deadline in key time, or 0 if no key has one.
     pub mean: LogTime,
 }
 
@@ -61,12 +70,12 @@ pub const fn expiry_bytes(key_bytes: usize) -> u64 {
 impl Expiries {
     pub(super) fn new(heap: &CountedHeap) -> Self {
         Self {
-            deadlines: Table::new(heap),
+            in_key_time: DeadlineIndex { keys: Table::new(heap), sum: 0 },
+            in_log_time: DeadlineIndex { keys: Table::new(heap), sum: 0 },
             owned: Table::new(heap),
             owners: Table::new(heap),
             named: Table::new(heap),
             closing: VecDeque::new(),
-            deadline_sum: 0,
         }
     }
 
@@ -78,10 +87,10 @@ impl Expiries {
 
     /// Adds a key, unless it never expires.
     pub(super) fn insert(&mut self, key: &[u8], ends: Expiry) {
-        if let Expiry::At(time) = ends {
-            let key = CowVec::from_slice(self.deadlines.heap(), key);
-            if self.deadlines.insert(Expiring { ends: time, key }) {
-                self.deadline_sum += u128::from(time.0);
+        if let Some((index, time)) = self.index_of(ends) {
+            let key = CowVec::from_slice(index.keys.heap(), key);
+            if index.keys.insert(Expiring { ends: time, key }) {
+                index.sum += u128::from(time.0);
             }
         } else if let Some(lease) = ends.lease() {
             let key = CowVec::from_slice(self.owned.heap(), key);
@@ -93,14 +102,24 @@ impl Expiries {
 
     /// Removes a key, unless it has been popped already.
     fn remove(&mut self, key: &[u8], ends: Expiry) {
-        if let Expiry::At(time) = ends {
-            if self.deadlines.remove(Key(time, key)).is_some() {
-                self.deadline_sum -= u128::from(time.0);
+        if let Some((index, time)) = self.index_of(ends) {
+            if index.keys.remove(Key(time, key)).is_some() {
+                index.sum -= u128::from(time.0);
             }
         } else if let Some(lease) = ends.lease() {
             self.owners.update(lease, |owner, _| {
                 owner.keys -= usize::from(self.owned.remove(Key(lease, key)).is_some());
             });
+        }
+    }
+
+    /// The index for a deadline, and the time under which it has the key.
+    #[inline]
+    fn index_of(&mut self, ends: Expiry) -> Option<(&mut DeadlineIndex, LogTime)> {
+        match ends {
+            Expiry::At(time) => Some((&mut self.in_key_time, time)),
+            Expiry::AtLogTime(time) => Some((&mut self.in_log_time, time)),
+            _ => None,
         }
     }
 
@@ -186,46 +205,67 @@ impl Expiries {
         self.owned.starting_at(Key(lease, from)).take_while(move |row| row.ends == lease).map(|row| &*row.key)
     }
 
-    /// The key with the earliest deadline.
+    /// The log time of the earliest deadline, in a state with this downtime.
     #[inline]
-    pub(super) fn first(&self) -> Option<(LogTime, &[u8])> {
-        self.deadlines.first().map(|row| (row.ends, &*row.key))
+    pub(super) fn next_deadline(&self, downtime_ms: u64) -> Option<LogTime> {
+        let of_key_time = self.in_key_time.keys.first().map(|row| LogTime(row.ends.0.saturating_sub(downtime_ms)));
+        of_key_time.into_iter().chain(self.in_log_time.keys.first().map(|row| row.ends)).min()
     }
 
-    pub(super) fn summary(&self) -> Deadlines {
-        let keys = self.deadlines.len() as u64;
-        Deadlines { keys, mean: LogTime(self.deadline_sum.checked_div(keys.into()).unwrap_or(0) as u64) }
+    pub(super) fn has_deadlines_in_key_time(&self) -> bool {
+        !self.in_key_time.keys.is_empty()
     }
 
-    /// All deadlines, the earliest first.
-    pub(super) fn deadlines(&self) -> impl Iterator<Item = LogTime> + '_ {
-        self.deadlines.iter().map(|row| row.ends)
+    #[inline]
+    pub(super) fn has_expired(&self, clock: KeyClock) -> bool {
+        self.next_deadline(clock.downtime_ms).is_some_and(|deadline| deadline <= clock.log_time)
     }
 
-    /// Pops the key with the earliest deadline, if that deadline has passed. The caller removes the key from the store.
-    pub(super) fn pop_expired(&mut self, key_time: LogTime) -> Option<Box<[u8]>> {
-        self.first().filter(|(time, _)| *time <= key_time)?;
-        let Expiring { ends, key } = self.deadlines.pop_first()?;
-        self.deadline_sum -= u128::from(ends.0);
-        Some(Box::from(&*key))
+    pub(super) fn summary(&self, downtime_ms: u64) -> Deadlines {
+        let Expiries { in_key_time, in_log_time, .. } = self;
+        let keys = (in_key_time.keys.len() + in_log_time.keys.len()) as u64;
+        let sum = in_key_time.sum + in_log_time.sum + in_log_time.keys.len() as u128 * u128::from(downtime_ms);
+        Deadlines { keys, mean: LogTime(sum.checked_div(keys.into()).unwrap_or(0) as u64) }
+    }
+
+    /// The keys whose deadline has passed.
+    pub(super) fn expired(&self, clock: KeyClock) -> impl Iterator<Item = &[u8]> {
+        let indexes = [(&self.in_key_time, clock.key_time()), (&self.in_log_time, clock.log_time)].into_iter();
+        indexes.flat_map(|(index, now)| index.keys.iter().take_while(move |row| row.ends <= now)).map(|row| &*row.key)
+    }
+
+    /// Pops the first of [`Expiries::expired`]. The caller removes the key from the store.
+    pub(super) fn pop_expired(&mut self, clock: KeyClock) -> Option<Box<[u8]>> {
+        self.in_key_time.pop_until(clock.key_time()).or_else(|| self.in_log_time.pop_until(clock.log_time))
     }
 
     /// The number of keys that have a deadline or a lease.
     pub(super) fn keys(&self) -> u64 {
-        (self.deadlines.len() + self.owned.len()) as u64
+        (self.in_key_time.keys.len() + self.in_log_time.keys.len() + self.owned.len()) as u64
     }
 
     pub(super) fn memory(&self) -> TableMemory {
-        self.deadlines.memory() + self.owned.memory() + self.owners.memory() + self.named.memory()
+        let of_deadlines = self.in_key_time.keys.memory() + self.in_log_time.keys.memory();
+        of_deadlines + self.owned.memory() + self.owners.memory() + self.named.memory()
     }
 
-    pub(super) fn tables(&mut self) -> [&mut dyn Movable; 4] {
-        [&mut self.deadlines, &mut self.owned, &mut self.owners, &mut self.named]
+    pub(super) fn tables(&mut self) -> [&mut dyn Movable; 5] {
+        [&mut self.in_key_time.keys, &mut self.in_log_time.keys, &mut self.owned, &mut self.owners, &mut self.named]
     }
 
     /// Whether there are no deadlines and no leases, so that releases without expiry support can read the state.
     pub(super) fn is_empty(&self) -> bool {
-        self.deadlines.is_empty() && self.owners.is_empty()
+        self.in_key_time.keys.is_empty() && self.in_log_time.keys.is_empty() && self.owners.is_empty()
+    }
+}
+
+impl DeadlineIndex {
+    /// Pops the key with the earliest deadline, unless that is after `now`.
+    fn pop_until(&mut self, now: LogTime) -> Option<Box<[u8]>> {
+        self.keys.first().filter(|row| row.ends <= now)?;
+        let Expiring { ends, key } = self.keys.pop_first()?;
+        self.sum -= u128::from(ends.0);
+        Some(Box::from(&*key))
     }
 }
 
@@ -264,11 +304,11 @@ mod tests {
         expiries.moved(b"b", never, at(5));
         expiries.moved(b"c", never, at(3));
         expiries.moved(b"a", never, at(5));
-        assert_eq!(expiries.first(), Some((LogTime(3), &b"c"[..])));
-        assert_eq!(expiries.summary(), Deadlines { keys: 3, mean: LogTime(4) });
+        assert_eq!(expiries.next_deadline(0), Some(LogTime(3)));
+        assert_eq!(expiries.summary(0), Deadlines { keys: 3, mean: LogTime(4) });
         expiries.moved(b"c", at(3), with);
-        assert_eq!(expiries.summary(), Deadlines { keys: 2, mean: LogTime(5) });
-        assert_eq!(expiries.first(), Some((LogTime(5), &b"a"[..])));
+        assert_eq!(expiries.summary(0), Deadlines { keys: 2, mean: LogTime(5) });
+        assert_eq!(Vec::from_iter(expiries.expired(KeyClock { log_time: LogTime(5), downtime_ms: 0 })), [b"a", b"b"]);
         assert_eq!((expiries.owned_by(SessionId(7)), expiries.owned_by(SessionId(8))), (Some(1), None));
         expiries.moved(b"a", at(5), never);
         expiries.moved(b"b", at(5), never);

@@ -3,6 +3,7 @@
 
 use protocol::Sequence;
 use protocol::command::{Command, Operation};
+use protocol::program::{Instruction, Op, ProgramBuilder, When};
 use protocol::transaction::{Action, Results, Step, StepResult, Ttl};
 
 use super::for_tests::{HELD, execute_as, of_steps, reload_sessions};
@@ -240,4 +241,38 @@ fn a_retry_gets_the_original_results_c48() {
     assert_eq!(log.entry(origin(1), &Command::Transaction(builder.transaction())), HELD);
     assert_eq!(log.store.take_results(), None);
     assert!(log.store.sessions().memory().allocated < 40_000);
+}
+
+#[test]
+fn a_deadline_keeps_its_rule_through_renames_writes_and_snapshots_c366() {
+    let mut log = Log::default();
+    log.put(b"stored", Ttl::For(5_000));
+    log.store.reach_level(log.store.applied(), protocol::downtime::TTL_RULES_LEVEL);
+    for key in [&b"native"[..], b"kept", b"renamed", b"expired by redis"] {
+        log.put(key, Ttl::For(5_000));
+    }
+    let mut program = ProgramBuilder::default();
+    let instructions = [
+        (&b"kept"[..], Op::Replace(b"w")),
+        (b"renamed", Op::Rename(b"new name")),
+        (b"expired by redis", Op::Expire(5_000)),
+        (b"redis", Op::Set(b"v", 5_000)),
+        (b"redis", Op::Rename(b"redis renamed")),
+    ];
+    for (key, op) in instructions {
+        program.push(Instruction { key, op, when: When::Always, reports: false });
+    }
+    log.entry(Origin::default(), &Command::Program(program.program().expect("a program")));
+
+    let digest = log.store.digest();
+    log.store = Store::restore(super::for_tests::reloaded(&mut log.store));
+    assert_eq!(log.store.digest(), digest);
+    log.entry(Origin::default(), &Command::CountDowntime { total_ms: 7_200_000 });
+    log.entry(Origin::default(), &Command::RemoveEnded);
+    assert_eq!(log.keys(), [&b"kept"[..], b"native", b"new name"]);
+    assert_eq!(log.store.next_expiry(), Some(LogTime(5_000)));
+    assert_eq!(log.store.deadlines(), Deadlines { keys: 3, mean: LogTime(7_205_000) });
+    log.time = 5_000;
+    log.entry(Origin::default(), &Command::RemoveEnded);
+    assert_eq!(log.store.keys(), 0);
 }

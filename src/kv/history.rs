@@ -113,7 +113,12 @@ impl Applying<'_> {
         let bounds = match (action, self.list.agreed.or(own)) {
             (HistoryAction::On, None) => {
                 let compacted = if is_empty { Index(0) } else { revision };
-                Some(Bounds { compacted, enabled_at: revision, since: seconds(self.log_time), is_trimmed: false })
+                Some(Bounds {
+                    compacted,
+                    enabled_at: revision,
+                    since: seconds(self.rules.clock.log_time),
+                    is_trimmed: false,
+                })
             }
             (HistoryAction::Off, Some(_)) => None,
             (HistoryAction::Compact(_) | HistoryAction::Trim(_), None) => {

@@ -98,10 +98,12 @@ use expiries::Expiries;
 pub use expiries::{Deadlines, expiry_bytes};
 use protocol::command::SINGLE_WRITE_LEVEL;
 use protocol::configuration::RECORDED_LEVEL;
+use protocol::downtime::KeyClock;
 use protocol::reply::OpenLease;
 pub use protocol::reply::{Item, Versioned};
 use protocol::request::ViewId;
 use protocol::transaction::Expiry;
+use protocol::transaction::LARGE_LEVEL;
 use protocol::{Index, LogTime, SessionId, UserId};
 
 use sessions::Sessions;
@@ -118,7 +120,7 @@ pub use numbers::integer;
 pub use operations::Found;
 pub use outcome::{Executed, Fate, Outcome, Refusal, Reply};
 pub use program::property;
-pub use restored::{Contents, Features, Restored};
+pub use restored::{Contents, Features, LARGE_RECORDED_LEVEL, Restored};
 pub use sessions::{CapturedSessions, RESULT_BYTES_MAX, SESSION_BYTES, Session, SessionError};
 pub use skiplist::{
     Builder, Built, History, LoggedChange, OutOfOrder, Pinned, Range, Reader, ReplacedList as Retired, ViewPinned,
@@ -155,7 +157,11 @@ pub struct Store {
     grant: cost::Grant,
     /// See [`Features::level`].
     level: u32,
+    /// See [`Features::has_large`].
+    has_large: bool,
     downtime_ms: u64,
+    /// The part of it that was counted after the last entry with the time.
+    undated_downtime_ms: u64,
 }
 
 impl Default for Store {
@@ -186,7 +192,7 @@ impl Store {
         assert!(index == restored.built.applied(), "a list of {} at position {index}", restored.built.applied());
         let mut built = restored.built;
         (self.keys, self.level, self.unfinished) = (built.keys(), built.level, None);
-        self.downtime_ms = built.downtime_ms;
+        (self.has_large, self.downtime_ms, self.undated_downtime_ms) = (built.has_large, built.downtime_ms, 0);
         self.stop_moving_tables();
         let loaded = built.take_tables();
         let old_tables = Tables {
@@ -220,6 +226,7 @@ impl Store {
             self.sessions.enable_singles(revision);
         }
         if level >= RECORDED_LEVEL {
+            self.has_large = self.may_have_large_values() && level.max(self.level) >= LARGE_RECORDED_LEVEL;
             self.level = self.level.max(level);
             self.stamps.end_run();
         }
@@ -230,15 +237,28 @@ impl Store {
         self.level
     }
 
+    /// Whether the memory for a copy of a value must suffice for a large one (C-260). The state does not record that
+    /// below [`LARGE_RECORDED_LEVEL`].
+    #[inline]
+    pub fn may_have_large_values(&self) -> bool {
+        self.has_large || (LARGE_LEVEL..LARGE_RECORDED_LEVEL).contains(&self.level)
+    }
+
+    /// The length that no value of this state exceeds.
+    #[inline]
+    pub fn value_bytes_max(&self) -> usize {
+        limits::value_bytes_max(if self.may_have_large_values() { LARGE_LEVEL } else { 0 })
+    }
+
     /// The sum of the outages that the TTLs of keys have counted (C-366).
     pub fn downtime_ms(&self) -> u64 {
         self.downtime_ms
     }
 
-    /// Converts a log time to the time in which keys have their deadlines.
+    /// The clocks of the keys' deadlines at a log time.
     #[inline]
-    pub fn key_time(&self, log_time: LogTime) -> LogTime {
-        log_time.with_downtime(self.downtime_ms)
+    pub fn clock(&self, log_time: LogTime) -> KeyClock {
+        KeyClock { log_time, downtime_ms: self.downtime_ms }
     }
 
     /// Lists one page of the leases with ids above `after`, as of `log_time`. Administrators see all leases; other users see the leases
@@ -305,26 +325,28 @@ impl Store {
 
     /// The same for the keys that have a TTL of their own.
     pub fn next_deadline(&self) -> Option<LogTime> {
-        self.expiries.first().map(|(time, _)| LogTime(time.0.saturating_sub(self.downtime_ms)))
+        self.expiries.next_deadline(self.downtime_ms)
+    }
+
+    /// Whether a key has a TTL that counts outages.
+    pub fn has_deadlines_in_key_time(&self) -> bool {
+        self.expiries.has_deadlines_in_key_time()
     }
 
     pub fn deadlines(&self) -> Deadlines {
-        self.expiries.summary()
+        self.expiries.summary(self.downtime_ms)
     }
 
     /// Whether more keys are past their deadline than a single entry can remove.
     pub fn has_expiry_backlog(&self, log_time: LogTime) -> bool {
-        self.expiries
-            .deadlines()
-            .take_while(|time| *time <= self.key_time(log_time))
-            .nth(crate::limits::KEYS_EXPIRED_PER_ENTRY)
-            .is_some()
+        self.expiries.expired(self.clock(log_time)).nth(crate::limits::KEYS_EXPIRED_PER_ENTRY).is_some()
     }
 
     /// The properties that decide which versions of raftkv can read this state.
     pub fn features(&self) -> Features {
         let has_expiry = !self.expiries.is_empty() || self.sessions.has_transacted() || self.sessions.has_singles();
-        Features { has_expiry, level: self.level, history: self.history_bounds(), downtime_ms: self.downtime_ms }
+        let Store { level, downtime_ms, has_large, .. } = *self;
+        Features { has_expiry, level, history: self.history_bounds(), downtime_ms, has_large }
     }
 
     /// Captures all sessions for a snapshot, in constant time (C-22).
@@ -441,7 +463,7 @@ impl Store {
 
     fn over(mut built: Built, users: Arc<Users>) -> Self {
         let keys = built.keys();
-        let (level, downtime_ms) = (built.level, built.downtime_ms);
+        let (level, has_large, downtime_ms) = (built.level, built.has_large, built.downtime_ms);
         let Tables { heap: table_heap, expiries, sessions } = built.take_tables();
         let stamps = std::mem::take(&mut built.stamps);
         let (list, slice_keys) = (skiplist::Writer::over(built), crate::limits::SLICE_KEYS);
@@ -461,7 +483,9 @@ impl Store {
             allowance: slice_keys,
             grant: cost::Grant::default(),
             level,
+            has_large,
             downtime_ms,
+            undated_downtime_ms: 0,
         };
         store.list.users().put(&store.users);
         store.replace_stamps(stamps);

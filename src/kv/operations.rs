@@ -1,6 +1,7 @@
 //! Applies single operations to keys. Batches and transactions are in the module `transaction`.
 
 use protocol::command::{self, Command, Operation};
+use protocol::downtime::{KeyClock, TTL_RULES_LEVEL};
 use protocol::transaction::{Expiry, Ttl};
 use protocol::{Index, LogTime};
 
@@ -31,6 +32,14 @@ pub(super) enum Lifetime {
     Set(Expiry),
     /// The key gets this lease. A new lease resets the create revision, which then shows since when that lease has owned the key (C-52).
     Claimed(Expiry),
+}
+
+/// What turns a TTL into a deadline while one entry is applied (C-366).
+#[derive(Clone, Copy, Default)]
+pub(super) struct TtlRules {
+    pub(super) clock: KeyClock,
+    /// The feature level of the state.
+    pub(super) level: u32,
 }
 
 /// The value of a write.
@@ -65,24 +74,16 @@ pub(super) struct Applying<'s> {
     pub(super) list: &'s mut Writer,
     pub(super) expiries: &'s mut Expiries,
     pub(super) revision: Index,
-    pub(super) log_time: LogTime,
-    /// The time with which the deadlines of keys are compared.
-    pub(super) key_time: LogTime,
+    pub(super) rules: TtlRules,
     /// The net change in the number of keys.
     pub(super) keys: i64,
 }
 
 impl<'s> Applying<'s> {
     #[inline]
-    pub(super) fn new(
-        list: &'s mut Writer,
-        expiries: &'s mut Expiries,
-        revision: Index,
-        log_time: LogTime,
-        downtime_ms: u64,
-    ) -> Self {
-        list.set_log_time(log_time);
-        Self { list, expiries, revision, log_time, key_time: log_time.with_downtime(downtime_ms), keys: 0 }
+    pub(super) fn new(list: &'s mut Writer, expiries: &'s mut Expiries, revision: Index, rules: TtlRules) -> Self {
+        list.set_log_time(rules.clock.log_time);
+        Self { list, expiries, revision, rules, keys: 0 }
     }
 
     /// Executes a command on keys. Transactions and programs may also return step results.
@@ -104,7 +105,7 @@ impl<'s> Applying<'s> {
 
     /// Removes expired keys in deadline order, up to the limit for one entry. Returns the number removed.
     pub(super) fn remove_expired(&mut self) -> usize {
-        let expired = std::iter::from_fn(|| self.expiries.pop_expired(self.key_time));
+        let expired = std::iter::from_fn(|| self.expiries.pop_expired(self.rules.clock));
         let expired: Vec<Box<[u8]>> = expired.take(limits::KEYS_EXPIRED_PER_ENTRY).collect();
         self.remove_all(expired.iter().map(|key| &**key), Cause::Expired);
         expired.len()
@@ -132,13 +133,11 @@ impl<'s> Applying<'s> {
     /// Removes those of `keys` whose deadline has passed, so that a command never sees an expired key (C-50).
     #[inline]
     pub(super) fn expire_keys_of<'k, I: Iterator<Item = &'k [u8]>>(&mut self, keys: impl FnOnce() -> I) {
-        let has_passed = |time: LogTime| time <= self.key_time;
-        if !self.expiries.first().is_some_and(|(first, _)| has_passed(first)) {
+        if !self.expiries.has_expired(self.rules.clock) {
             return;
         }
         for key in keys() {
-            let ends = self.list.found(key).map(|found| found.ends);
-            if matches!(ends, Some(Expiry::At(time)) if time <= self.key_time) {
+            if self.list.found(key).is_some_and(|found| self.rules.clock.has_passed(found.ends)) {
                 self.remove_all(std::iter::once(key), Cause::Expired);
             }
         }
@@ -169,7 +168,7 @@ impl<'s> Applying<'s> {
     /// Resolves a TTL. A lease that it refers to must be open.
     #[inline]
     fn lifetime(&self, ttl: Ttl) -> Lifetime {
-        Lifetime::of(ttl, self.key_time, self.expiries).expect("the dry run has found the lease")
+        Lifetime::of(ttl, self.rules, self.expiries).expect("the dry run has found the lease")
     }
 
     /// Passes the key's current state to `decide` and applies the write that it returns.
@@ -251,11 +250,13 @@ impl<'a> Write<'a> {
 }
 
 impl Lifetime {
-    /// Resolves a TTL at `key_time`. Returns `None` if no open lease has the name that the TTL gives.
+    /// Resolves a TTL. Returns `None` if no open lease has the name that the TTL gives.
     #[inline]
-    pub(super) fn of(ttl: Ttl, key_time: LogTime, expiries: &Expiries) -> Option<Lifetime> {
+    pub(super) fn of(ttl: Ttl, TtlRules { clock, level }: TtlRules, expiries: &Expiries) -> Option<Lifetime> {
+        let after = |time: LogTime, ms| LogTime(time.0.saturating_add(ms));
         Some(match ttl {
-            Ttl::For(ms) => Self::Set(Expiry::At(LogTime(key_time.0.saturating_add(ms)))),
+            Ttl::For(ms) if level >= TTL_RULES_LEVEL => Self::Set(Expiry::AtLogTime(after(clock.log_time, ms))),
+            Ttl::For(ms) | Ttl::CountingOutages(ms) => Self::Set(Expiry::At(after(clock.key_time(), ms))),
             Ttl::With(lease) => Self::Claimed(expiries.named_expiry(ttl).unwrap_or(Expiry::With(lease))),
             Ttl::Named(_) => Self::Set(expiries.named_expiry(ttl)?),
             Ttl::Forever => Self::Set(Expiry::Never),

@@ -4,12 +4,13 @@
 use std::collections::BTreeMap;
 
 use base::limits::VALUE_BYTES_MAX;
+use protocol::Index;
 use protocol::command::Operation;
+use protocol::downtime::KeyClock;
 use protocol::forward::ForwardResult;
 use protocol::program::{Instruction, Op, Program, Property, Test, When};
 use protocol::reply::Effect;
 use protocol::transaction::{Expiry, StepResult, Ttl};
-use protocol::{Index, LogTime};
 
 use super::numbers::{Fraction, integer};
 use super::operations::{Applying, Decimal, Found, Lifetime, Write, Written};
@@ -20,14 +21,16 @@ use crate::limits::{FRACTION_BYTES_MAX, PROGRAM_COPIED_BYTES_MAX, PROGRAM_READ_B
 /// The outcome of a skipped instruction and of a failed test.
 const SKIPPED: Outcome = Outcome::Mismatch(Index(0));
 
-/// The result of [`Op::Get`] at `key_time` for a key whose state is `found`.
+/// The result of [`Op::Get`] for a key whose state is `found`. Any deadline in it is in key time.
 #[inline]
-pub fn property(property: Property, found: Option<Found<'_>>, key_time: LogTime) -> StepResult<'_> {
+pub fn property(property: Property, found: Option<Found<'_>>, clock: KeyClock) -> StepResult<'_> {
     let sum = match (property, found) {
         (Property::Value | Property::Length, None) => return StepResult::Missing,
-        (Property::Value, Some(Found { versioned, ends })) => return StepResult::Found { versioned, ends },
+        (Property::Value, Some(Found { versioned, ends })) => {
+            return StepResult::Found { versioned, ends: clock.deadline(ends).map_or(ends, Expiry::At) };
+        }
         (Property::Length, Some(found)) => found.versioned.value.len() as i64,
-        (Property::TimeLeft, found) => found.map_or(-2, |found| time_left(&found, key_time).unwrap_or(-1)),
+        (Property::TimeLeft, found) => found.map_or(-2, |found| time_left(&found, clock).unwrap_or(-1)),
         (Property::Revision, found) => found.map_or(0, |found| found.versioned.revision.0.cast_signed()),
     };
     StepResult::Number { sum, created: false }
@@ -109,7 +112,7 @@ impl Applying<'_> {
                 _ if when != When::Always && held != (when == When::Held) => SKIPPED,
                 Op::Stop => return (Outcome::TransactionResult { held: false }, None),
                 Op::Test(test) => {
-                    held = holds(test, self.list.found(key), self.key_time);
+                    held = holds(test, self.list.found(key), self.rules.clock);
                     if held { Outcome::Exists } else { SKIPPED }
                 }
                 Op::Get(_) => Outcome::Exists,
@@ -120,7 +123,7 @@ impl Applying<'_> {
                 }
                 _ => self.edit(key, op).unwrap_or_else(Outcome::from),
             };
-            let read = |wanted| property(wanted, self.list.found(key), self.key_time);
+            let read = |wanted| property(wanted, self.list.found(key), self.rules.clock);
             match (op, outcome) {
                 _ if !reports => {}
                 (Op::Get(wanted), Outcome::Exists) => reported.result(read(wanted)),
@@ -166,7 +169,7 @@ impl Applying<'_> {
 
     /// Applies a writing operation.
     fn edit(&mut self, key: &[u8], op: Op<'_>) -> Result<Outcome, Refusal> {
-        let lasts = |ms| if ms == 0 { Ttl::Forever } else { Ttl::For(ms) };
+        let lasts = |ms| if ms == 0 { Ttl::Forever } else { Ttl::CountingOutages(ms) };
         match op {
             Op::Set(value, ms) => self.change(&Operation::Update { key, value }, lasts(ms)),
             Op::Replace(value) => self.change(&Operation::Update { key, value }, Ttl::AsBefore),
@@ -188,7 +191,7 @@ impl Applying<'_> {
             }
             Op::Expire(ms) => self.set_ttl(key, lasts(ms)),
             Op::Extend(ms) => {
-                let left = self.list.found(key).and_then(|found| time_left(&found, self.key_time));
+                let left = self.list.found(key).and_then(|found| time_left(&found, self.rules.clock));
                 self.edit(key, Op::Expire(left.ok_or(Refusal::NotFound)?.cast_unsigned().saturating_add(ms)))
             }
             Op::Rename(to) => self.rename(key, to),
@@ -222,20 +225,19 @@ impl Applying<'_> {
     }
 }
 
-fn holds(test: Test<'_>, found: Option<Found<'_>>, key_time: LogTime) -> bool {
+fn holds(test: Test<'_>, found: Option<Found<'_>>, clock: KeyClock) -> bool {
     let Some(found) = found else { return test == Test::RevisionIs(0) };
     match test {
         Test::Exists => true,
         Test::ValueIs(value) => found.versioned.value == value,
         Test::RevisionIs(revision) => found.versioned.revision.0 == revision,
-        Test::Expires => time_left(&found, key_time).is_some(),
-        Test::EndsBefore(ms) => time_left(&found, key_time).is_some_and(|left| left < ms),
-        Test::EndsAfter(ms) => time_left(&found, key_time).is_none_or(|left| left > ms),
+        Test::Expires => time_left(&found, clock).is_some(),
+        Test::EndsBefore(ms) => time_left(&found, clock).is_some_and(|left| left < ms),
+        Test::EndsAfter(ms) => time_left(&found, clock).is_none_or(|left| left > ms),
     }
 }
 
 /// Milliseconds until the key's deadline, if it has one.
-fn time_left(found: &Found<'_>, key_time: LogTime) -> Option<i64> {
-    let Expiry::At(time) = found.ends else { return None };
-    Some(i64::try_from(time.0.saturating_sub(key_time.0)).unwrap_or(i64::MAX))
+fn time_left(found: &Found<'_>, clock: KeyClock) -> Option<i64> {
+    clock.left_ms(found.ends).map(|ms| i64::try_from(ms).unwrap_or(i64::MAX))
 }

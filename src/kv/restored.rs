@@ -3,10 +3,14 @@
 use std::sync::Arc;
 
 use protocol::configuration::Configuration;
+use protocol::downtime::KeyClock;
 use protocol::format::ClusterIdentity;
 use protocol::{LogTime, Position};
 
 use super::{Bounds, Built, CapturedSessions, Stamps, Users};
+
+/// The feature level from which the state records whether it has had a large transaction.
+pub const LARGE_RECORDED_LEVEL: u32 = 12;
 
 /// The properties of a state that decide the format version of its snapshot, and how its keys are to be read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -20,12 +24,14 @@ pub struct Features {
     pub history: Option<Bounds>,
     /// See [`crate::Store::downtime_ms`].
     pub downtime_ms: u64,
+    /// From [`LARGE_RECORDED_LEVEL`]: whether [`crate::Store::may_have_large_values`].
+    pub has_large: bool,
 }
 
 impl Features {
-    /// See [`crate::Store::key_time`].
-    pub fn key_time(&self, log_time: LogTime) -> LogTime {
-        log_time.with_downtime(self.downtime_ms)
+    /// See [`crate::Store::clock`].
+    pub fn clock(&self, log_time: LogTime) -> KeyClock {
+        KeyClock { log_time, downtime_ms: self.downtime_ms }
     }
 }
 

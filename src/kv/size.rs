@@ -19,7 +19,7 @@ use protocol::command::Command;
 use protocol::program::{Op, Property};
 use protocol::transaction::{Action, RESULTS_BYTES_MAX, Step, Transaction};
 
-use crate::limits::{FRACTION_BYTES_MAX, PROGRAM_COPIED_BYTES_MAX, value_bytes_max};
+use crate::limits::{FRACTION_BYTES_MAX, PROGRAM_COPIED_BYTES_MAX};
 use crate::{REMOVAL_BYTES, SESSION_BYTES, expiry_bytes, write_bytes_max};
 
 /// The most that a command allocates, apart from the removal of ranges.
@@ -81,10 +81,10 @@ impl Growth {
         stored.max(self.largest) + self.appended
     }
 
-    /// The most that the results of `command` take, if it follows the writes in a state of this feature level.
-    pub fn of_results(self, command: &Command<'_>, level: u32, stored: impl Fn(&[u8]) -> usize) -> usize {
+    /// The most that the results of `command` take, if it follows the writes and no value exceeds `longest`.
+    pub fn of_results(self, command: &Command<'_>, longest: usize, stored: impl Fn(&[u8]) -> usize) -> usize {
         let growth = self.and(Growth::of_command(command, &stored));
-        let values = returned(command, |key| growth.of_value(stored(key)).min(value_bytes_max(level)));
+        let values = returned(command, |key| growth.of_value(stored(key)).min(longest));
         // Any step may return a number, or leave one for a later step.
         let numbers = command.accesses().count() * 2 * FRACTION_BYTES_MAX;
         (values + numbers).min(values.max(RESULTS_BYTES_MAX))
@@ -96,9 +96,9 @@ impl Growth {
     }
 }
 
-/// Returns the most that `command` allocates in a state of this feature level, whichever of its steps run.
+/// Returns the most that `command` allocates if no value exceeds `longest`, whichever of its steps run.
 #[inline]
-pub fn allocated(command: &Command<'_>, level: u32, stored: impl Fn(&[u8]) -> usize) -> Cost {
+pub fn allocated(command: &Command<'_>, longest: usize, stored: impl Fn(&[u8]) -> usize) -> Cost {
     let mut cost = Cost { bytes: SESSION_BYTES, ..Cost::default() };
     let mut writes = 0;
     let mut copies = 0;
@@ -115,7 +115,6 @@ pub fn allocated(command: &Command<'_>, level: u32, stored: impl Fn(&[u8]) -> us
         writes += 1;
         copies += usize::from(matches!(access.kind, AccessKind::Copy | AccessKind::SetTtl));
     }
-    let longest = value_bytes_max(level);
     let copied_max = match command {
         // A program may always copy one value, however long that is.
         Command::Program(_) => PROGRAM_COPIED_BYTES_MAX.max(longest).min(copies * longest),
@@ -283,7 +282,6 @@ fn with_waste(bytes: usize) -> u64 {
 #[cfg(test)]
 mod tests {
     use protocol::program::{Instruction, ProgramBuilder, When};
-    use protocol::transaction::LARGE_LEVEL;
 
     use super::*;
 
@@ -297,9 +295,10 @@ mod tests {
         }
         let command = Command::Program(builder.program().expect("a program"));
         assert_eq!(returned(&command, |_| LARGE), LARGE);
-        assert!(allocated(&command, LARGE_LEVEL, |_| LARGE).bytes > LARGE as u64);
-        assert!(allocated(&command, LARGE_LEVEL, |_| 1).bytes_max > LARGE as u64);
-        let unknown = [8, LARGE_LEVEL].map(|level| Growth::UNKNOWN.of_results(&command, level, |_| 1));
-        assert_eq!(unknown, [base::limits::STORED_VALUE_BYTES_MAX, LARGE]);
+        assert!(allocated(&command, LARGE, |_| LARGE).bytes > LARGE as u64);
+        assert!(allocated(&command, LARGE, |_| 1).bytes_max > LARGE as u64);
+        for longest in [base::limits::STORED_VALUE_BYTES_MAX, LARGE] {
+            assert_eq!(Growth::UNKNOWN.of_results(&command, longest, |_| 1), longest);
+        }
     }
 }

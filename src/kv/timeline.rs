@@ -1,6 +1,7 @@
 //! The reads of the history's timeline: who made a revision and when, what it did, and how two revisions differ. Each
 //! page takes bounded work, and holds nothing afterwards (C-84).
 
+use protocol::downtime::KeyClock;
 use protocol::reply::KeyExpiry;
 use protocol::timeline::{
     Difference, DifferencePage, KeyState, RevisionAt, RevisionPage, RevisionSummary, Span, Stamp,
@@ -89,15 +90,15 @@ impl<'a> Timeline<'a> {
         Ok(page)
     }
 
-    /// Returns one page of the keys that the span has changed. Times to live count from `key_time`. The page exceeds
+    /// Returns one page of the keys that the span has changed. Times to live count from `clock`. The page exceeds
     /// [`REPLY_BYTES_MAX`] only if its first key does.
-    pub fn differences(&mut self, span: &Span<'_>, key_time: LogTime) -> Result<DifferencePage<'a>, Refusal> {
-        self.differences_up_to(PAGE_BYTES_MAX, span, key_time)
+    pub fn differences(&mut self, span: &Span<'_>, clock: KeyClock) -> Result<DifferencePage<'a>, Refusal> {
+        self.differences_up_to(PAGE_BYTES_MAX, span, clock)
     }
 
     /// Like [`Timeline::differences`], for a page of one key, without that key's earlier value.
-    pub fn next_difference(&mut self, span: &Span<'_>, key_time: LogTime) -> Result<DifferencePage<'a>, Refusal> {
-        let mut page = self.differences_up_to(1, span, key_time)?;
+    pub fn next_difference(&mut self, span: &Span<'_>, clock: KeyClock) -> Result<DifferencePage<'a>, Refusal> {
+        let mut page = self.differences_up_to(1, span, clock)?;
         for (versioned, _) in page.differences.iter_mut().filter_map(|difference| difference.before.value.as_mut()) {
             versioned.value = &[];
         }
@@ -109,7 +110,7 @@ impl<'a> Timeline<'a> {
         &mut self,
         full_bytes: usize,
         span: &Span<'_>,
-        key_time: LogTime,
+        clock: KeyClock,
     ) -> Result<DifferencePage<'a>, Refusal> {
         self.history.at(span.after)?;
         let last_state = self.history.at(span.up_to)?;
@@ -119,7 +120,7 @@ impl<'a> Timeline<'a> {
         let changes = self.history.changes_after(after, skip, span.up_to).ok_or(Refusal::Compacted)?;
         let state = |since, found: Option<Found<'a>>| KeyState {
             since,
-            value: found.map(|found| (found.versioned, expiry_at(found.ends, key_time))),
+            value: found.map(|found| (found.versioned, expiry_at(found.ends, clock))),
         };
         let mut page = DifferencePage::default();
         let mut bytes = 0;
@@ -225,10 +226,9 @@ impl Agent {
     }
 }
 
-/// A key's expiry with the time that is left at `key_time`.
-pub fn expiry_at(ends: Expiry, key_time: LogTime) -> KeyExpiry {
-    let left_ms = if let Expiry::At(time) = ends { time.0.saturating_sub(key_time.0) } else { 0 };
-    KeyExpiry { ends, left_ms }
+/// A key's expiry with the time that is left by `clock`.
+pub fn expiry_at(ends: Expiry, clock: KeyClock) -> KeyExpiry {
+    KeyExpiry { ends, left_ms: clock.left_ms(ends).unwrap_or(0) }
 }
 
 fn count(summary: &mut RevisionSummary, change: &LoggedChange<'_>) {

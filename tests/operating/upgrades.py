@@ -50,7 +50,7 @@ def upgrade_and_downgrade(configure) -> None:
     rolling_restart(laptop, nodes)
     on_each(nodes, check_runs_installed_program)
     version = laptop.sh("raftkv --version").split()[1]
-    assert laptop.follow(UPGRADE[5], "raftkv status").split() == [version] * 3
+    assert laptop.follow(UPGRADE[6], "raftkv status").split() == [version] * 3
     assert int(laptop.follow(MANUAL["upgrade"]["Feature levels"], "raftkv status")) == 8
     writer.check()
 
@@ -62,8 +62,9 @@ def upgrade_and_downgrade(configure) -> None:
 
 
 def downgrade_new_node() -> None:
-    """A single node that began with the current package goes to the former one, and back."""
+    """A single node that began with the current package and a held level goes to the former one, and back."""
     [db0] = machines("db0")
+    db0.write("/etc/default/raftkv", "RAFTKV_CLUSTER_LEVEL=hold\n")
     try_single_node(db0)
     writer = Writer(db0)
     for change in downgrade, upgrade:
@@ -78,11 +79,11 @@ def downgrade_new_node() -> None:
 
 
 def upgrade(host: Host) -> None:
-    change_package(host, "current", lambda: host.follow(UPGRADE[3], "apt-get install"))
+    change_package(host, "current", lambda: host.follow(UPGRADE[4], "apt-get install"))
 
 
 def downgrade(host: Host) -> None:
-    change_package(host, "former", lambda: host.follow(DOWNGRADE[2], swap={"0.9.0": os.environ["FORMER"]}))
+    change_package(host, "former", lambda: host.follow(DOWNGRADE[2], swap={"0.10.0": os.environ["FORMER"]}))
 
 
 def change_package(host: Host, which: str, install) -> None:

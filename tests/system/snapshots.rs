@@ -141,7 +141,8 @@ fn a_follower_whose_entries_are_gone_comes_back_through_a_snapshot() {
 fn a_received_or_restored_snapshot_raises_the_level_of_the_meta_files_c36() {
     let level_of = |dir: &Path| u32::from(std::fs::read(dir.join("meta-b")).expect("a meta file")[68]);
     let flags = [&BY_HAND[..], &["--segment-bytes=2MiB", "--etcd-request-bytes-max=2MiB"]].concat();
-    let mut cluster = Cluster::start_with("snapshot-level", 3, Setup::with_flags(&flags));
+    let mut cluster = Cluster::prepare("snapshot-level", 3, Setup::with_flags(&flags)).begin_at_base_level();
+    cluster.start_all();
     let leader = cluster.wait_for_leader();
     let away = (leader + 1) % 3;
     let other = (leader + 2) % 3;

@@ -6,47 +6,104 @@ use std::process::Command;
 use support::bucket::{FakeStore, Mode};
 
 use crate::harness::load::Load;
-use crate::harness::{Cluster, LONG, Setup, raftkv, releases, text, wait_until};
-use crate::pair::{BUCKET, LOCATION, Pair};
+use crate::harness::{Cluster, Killed, LONG, Setup, assert_refused, raftkv, releases, text, wait_until};
+use crate::pair::{BUCKET, Pair};
 use crate::{forwarding, snapshots};
 
 #[test]
 #[ignore = "needs the last release: `.ci/upgrade` runs it"]
-fn a_cluster_at_level_0_rolls_under_load_and_hold() {
-    roll(0, "hold");
+fn a_cluster_rolls_under_load_and_hold() {
+    let cluster = roll("hold");
+    assert_refused(&cluster.cli(&["upgrade", "finish"]), 4, "cluster-level");
+    assert!(!warns_of_the_rise(&cluster));
 }
 
 #[test]
 #[ignore = "needs the last release: `.ci/upgrade` runs it"]
-fn a_cluster_at_level_3_rolls_under_load() {
-    roll(3, "auto");
-}
-
-/// The older member has no setting `witness`, so only a command gives such a pair its witness.
-#[test]
-#[ignore = "needs the last release: `.ci/upgrade` runs it"]
-fn a_pair_with_a_member_of_the_last_release_serves_and_gets_its_witness_by_the_command() {
-    let mut pair = Pair::prepare("upgrade-pair", 2, &[], FakeStore::start(BUCKET));
-    let endpoint = pair.store.endpoint();
-    start(&mut pair, 0, &releases::last_program());
-    pair.start_node_with(1, &["--witness", LOCATION, "--witness-endpoint", &endpoint, "--witness-region=us-east-1"]);
-    for (leader, reason) in [("0", "only if it has the same setting"), ("1", "node 0 does not have the same setting")] {
-        pair.retry(LONG, &["member", "lead", leader]);
-        wait_until(LONG, reason, || text(&pair.cli(&["status", "-o", "json"]).stdout).contains(reason));
-        pair.succeed("update key value");
+fn a_cluster_rolls_under_load_until_the_upgrade_is_finished_c36() {
+    let (mut cluster, old) = (roll("auto"), releases::last_program());
+    wait_until(LONG, "status announces the end of the way back", || warns_of_the_rise(&cluster));
+    cluster.stop(0, LONG);
+    start(&mut cluster, 0, &old);
+    for (leader, reason) in [("0", "the leader runs an older version"), ("1", "node 0 runs an older version")] {
+        cluster.retry(LONG, &["member", "lead", leader]);
+        assert_refused(&cluster.cli(&["upgrade", "finish"]), 4, reason);
     }
-    assert_eq!(pair.store.requests(), 0);
+    cluster.stop(0, LONG);
+    start(&mut cluster, 0, raftkv());
+    cluster.retry(LONG, &["upgrade", "finish", "--dry-run"]);
+    assert_eq!(cluster.succeed("upgrade finish"), "the feature level has risen from 8 to 12");
+    wait_for_level(&cluster, 12);
 
+    // The last release's client keeps working, but not its server.
+    succeed(&old, &cluster, "history on");
+    succeed(&old, &cluster, "put token 1 --ttl 1h");
+    assert!(succeed(&old, &cluster, "ttl token").contains("ends in"));
+    succeed(&old, &cluster, "remove token");
+    let plan = cluster.dir.join("plan");
+    succeed(&old, &cluster, &format!("undo --prefix token --yes --plan {}", plan.display()));
+    assert_eq!(cluster.succeed("get token"), "1");
+    cluster.stop(0, LONG);
+    let mut command = Command::new(&old);
+    let refused = command.args(cluster.command(0).get_args()).output().expect("it runs");
+    assert_eq!(refused.status.code(), Some(78), "{refused:?}");
+}
+
+#[test]
+#[ignore = "needs the last release: `.ci/upgrade` runs it"]
+fn a_pair_of_both_versions_goes_on_without_either_member() {
+    let mut pair = Pair::prepare("upgrade-pair", 2, &[], FakeStore::start(BUCKET));
+    let old = releases::last_program();
+    let programs = [old.as_str(), raftkv()];
+    (0..2).for_each(|node| start(&mut pair, node, programs[node]));
+    pair.retry(LONG, &["update", "key", "value"]);
     let mut pair = pair.with_witness();
-    wait_until(LONG, "no problem is left", || pair.cli(&["status"]).status.success());
-    pair.kill(1);
-    pair.retry(LONG, &["update", "alone", "value"]);
+    for (node, is_killed) in [(0, false), (1, false), (0, true), (1, true)] {
+        if is_killed {
+            pair.kill(node);
+        } else {
+            pair.stop(node, LONG);
+        }
+        pair.retry(LONG, &["update", "alone", "value"]);
+        start(&mut pair, node, programs[node]);
+        pair.wait_until_armed();
+    }
+}
+
+#[test]
+#[ignore = "needs the last release: `.ci/upgrade` runs it"]
+fn a_new_archiver_follows_the_last_release_through_the_rise_of_the_level() {
+    let mut cluster = Cluster::prepare("upgrade-archiver", 1, Setup::default());
+    let old = releases::last_program();
+    start(&mut cluster, 0, &old);
+    let archive = cluster.dir.join("archive").display().to_string();
+    let is_archived = |cluster: &Cluster, key: &str| {
+        succeed(raftkv(), cluster, &format!("put {key} 1 --ttl 1h"));
+        wait_until(LONG, key, || text(&cluster.cli(&["export", "--backup", &archive]).stdout).contains(key));
+    };
+    cluster.wait_caught_up();
+    let mut archiver = Command::new(raftkv());
+    archiver.args(["--endpoints", &cluster.endpoints(), "archive", "run", &archive, "--every=1s"]);
+    let _archiver = Killed(archiver.spawn().expect("it starts"));
+    is_archived(&cluster, "old-server");
+    cluster.stop(0, LONG);
+    start(&mut cluster, 0, raftkv());
+    cluster.retry(LONG, &["upgrade", "finish"]);
+    is_archived(&cluster, "new-level");
 }
 
 #[test]
 #[ignore = "needs the last release: `.ci/upgrade` runs it"]
 fn a_member_that_has_stopped_without_the_bucket_returns_by_snapshot_with_the_last_release_c390() {
-    let mut pair = Pair::without_witness("upgrade-leaver", 2, &snapshots::BY_HAND).with_witness();
+    let mut pair = Pair::prepare("upgrade-leaver", 2, &snapshots::BY_HAND, FakeStore::start(BUCKET));
+    // The older founder keeps the level within its reach.
+    start(&mut pair, 0, &releases::last_program());
+    start(&mut pair, 1, raftkv());
+    pair.retry(LONG, &["update", "key", "value"]);
+    pair.stop(0, LONG);
+    start(&mut pair, 0, raftkv());
+    pair.retry(LONG, &["update", "key", "value"]);
+    let mut pair = pair.with_witness();
     let stayer = pair.wait_for_leader();
     let leaver = 1 - stayer;
     pair.store.set_mode(Mode::Denies);
@@ -61,30 +118,28 @@ fn a_member_that_has_stopped_without_the_bucket_returns_by_snapshot_with_the_las
 
 #[test]
 #[ignore = "needs the last release: `.ci/upgrade` runs it"]
-fn a_write_is_redirected_if_the_follower_or_the_leader_runs_the_last_release_c391() {
+fn a_write_is_forwarded_also_if_the_follower_or_the_leader_runs_the_last_release_c391() {
     let mut cluster = Cluster::prepare("upgrade-forwarding", 3, Setup { is_hidden: true, ..Setup::default() });
     for (node, program) in [releases::last_program().as_str(), raftkv(), raftkv()].into_iter().enumerate() {
         start(&mut cluster, node, program);
     }
-    for (leader, follower, is_forwarded) in [(0, 1, false), (1, 0, false), (1, 2, true)] {
+    for (leader, follower) in [(0, 1), (1, 0), (1, 2)] {
         cluster.retry(LONG, &["member", "lead", &leader.to_string()]);
         forwarding::wait_for_redirect(&cluster, follower, leader);
         let output = cluster.cli_at(&cluster.ports.client(follower), &["--timeout=3s", "update", "key", "value"]);
-        assert_eq!(output.status.success(), is_forwarded, "{output:?}");
-        assert_eq!(text(&output.stderr).contains("the leader is at"), !is_forwarded, "{output:?}");
+        assert!(output.status.success(), "{output:?}");
     }
 }
 
-fn roll(level: u32, mode: &str) {
+/// Takes a cluster of the last release to this version, back, and to this version again.
+fn roll(mode: &str) -> Cluster {
     let old = releases::last_program();
     let mut cluster = Cluster::prepare("upgrade", 3, Setup::with_flags(&["--cluster-level", mode]));
     (0..3).for_each(|node| start(&mut cluster, node, &old));
     cluster.wait_caught_up();
-    // A write of the command line raises the level to 3, unless it is held.
     succeed(&old, &cluster, "put old stored");
     let load = Load::paced(&cluster, "k", 16);
     load.wait_for_more(200, LONG);
-    wait_for_level(&cluster, level);
 
     let mut increments = 0;
     let mut leases = Vec::new();
@@ -112,6 +167,11 @@ fn roll(level: u32, mode: &str) {
         assert_eq!(cluster.succeed(&format!("get leased/{lease}")), "1");
     }
     cluster.succeed("verify");
+    cluster
+}
+
+fn warns_of_the_rise(cluster: &Cluster) -> bool {
+    cluster.succeed("status -o json").contains("level_rises")
 }
 
 fn start(cluster: &mut Cluster, node: usize, program: &str) {

@@ -59,6 +59,8 @@ const CHANGE_AUTH: u8 = 25;
 /// See [`Transaction::is_large`]. Such a transaction may also be an extended one.
 pub(crate) const LARGE_TRANSACTION: u8 = 26;
 pub(crate) const COUNT_DOWNTIME: u8 = 27;
+/// The flag of a transaction with a TTL that counts outages. It is in the byte after the kind.
+pub(crate) const COUNTS_OUTAGES: u8 = 1;
 
 impl<'a> Command<'a> {
     /// Returns the number of bytes that [`Command::encode`] appends.
@@ -127,7 +129,9 @@ impl<'a> Command<'a> {
                 out.put_slice(leases.encoded);
             }
             Self::Transaction(transaction) => {
-                put_head(out, kind_of(transaction), transaction.count(), 0);
+                out.put_slice(&[kind_of(transaction), flags_of(transaction), 0, 0]);
+                put_count(out, transaction.count());
+                put_count(out, 0);
                 transaction.encode(out);
             }
             Self::History(action) => {
@@ -209,7 +213,9 @@ impl<'a> Command<'a> {
             fields.end()?;
             return Ok(operation.into());
         }
-        fields.zeroes(3, "command flags")?;
+        let is_transaction = matches!(kind, TRANSACTION | EXTENDED_TRANSACTION | LARGE_TRANSACTION);
+        let flags = fields.flags(if is_transaction { COUNTS_OUTAGES } else { 0 }, "command flags")?;
+        fields.zeroes(2, "command flags")?;
         let count = fields.u32("operation count")?;
         fields.zeroes(4, "command reserved")?;
         if kind == BATCH {
@@ -221,7 +227,7 @@ impl<'a> Command<'a> {
         if kind == DATED_PROGRAM {
             return Program::decode(count, fields).map(Self::DatedProgram);
         }
-        if matches!(kind, TRANSACTION | EXTENDED_TRANSACTION | LARGE_TRANSACTION) {
+        if is_transaction {
             let transaction = match kind {
                 LARGE_TRANSACTION => Transaction { is_large: true, ..Transaction::decode(fields, 0)? },
                 _ => Transaction::decode_usual(fields)?,
@@ -229,8 +235,8 @@ impl<'a> Command<'a> {
             if transaction.count() != count as usize {
                 return Err(DecodeError::Value { field: "number of steps", value: count.into() });
             }
-            // The kind alone must tell which feature level the entry needs.
-            if kind != kind_of(&transaction) {
+            // The header alone must tell which feature level the entry needs.
+            if (kind, flags) != (kind_of(&transaction), flags_of(&transaction)) {
                 return Err(DecodeError::Value { field: "kind of transaction", value: kind.into() });
             }
             return Ok(Self::Transaction(transaction));
@@ -353,6 +359,11 @@ fn kind_of(transaction: &Transaction<'_>) -> u8 {
         (false, true) => EXTENDED_TRANSACTION,
         (false, false) => TRANSACTION,
     }
+}
+
+#[inline]
+fn flags_of(transaction: &Transaction<'_>) -> u8 {
+    if transaction.counts_outages() { COUNTS_OUTAGES } else { 0 }
 }
 
 fn put_head(out: &mut impl BufMut, kind: u8, key_len: usize, value_len: usize) {

@@ -112,8 +112,8 @@ impl Hello {
             incarnation: Incarnation(fields.u64("incarnation")?),
             initial_members: members(&mut fields)?,
             life: match purpose {
-                Purpose::Peer | Purpose::Snapshot if !fields.rest().is_empty() => life(&mut fields)?,
-                _ => Life::default(), // a client, or an earlier version
+                Purpose::Peer | Purpose::Snapshot => life(&mut fields)?,
+                Purpose::Client => Life::default(),
             },
         })
     }

@@ -14,6 +14,7 @@ const ADMIT: u8 = 1;
 const REMOVE: u8 = 2;
 const PROMOTE: u8 = 3;
 const MOVE: u8 = 4;
+const RAISE_LEVEL: u8 = 5;
 const IS_DRY_RUN: u8 = 1;
 const IS_TO_VOTE: u8 = 2;
 
@@ -36,6 +37,7 @@ impl<'a> MemberChange<'a> {
             MemberAction::Remove => (REMOVE, 0),
             MemberAction::Promote => (PROMOTE, 0),
             MemberAction::Move { .. } => (MOVE, 0),
+            MemberAction::RaiseLevel => (RAISE_LEVEL, 0),
         };
         out.put_u8(action);
         out.put_u8(flag | if self.is_rehearsal { IS_DRY_RUN } else { 0 });
@@ -58,6 +60,7 @@ impl<'a> MemberChange<'a> {
             REMOVE => MemberAction::Remove,
             PROMOTE => MemberAction::Promote,
             MOVE => MemberAction::Move { client_address, peer_address },
+            RAISE_LEVEL => MemberAction::RaiseLevel,
             other => return Err(DecodeError::Value { field: "member action", value: other.into() }),
         };
         let change = Self { action, is_rehearsal: flags & IS_DRY_RUN != 0, node, incarnation };
@@ -76,7 +79,7 @@ impl<'a> MemberChange<'a> {
         match self.action {
             MemberAction::Admit { client_address, peer_address, .. }
             | MemberAction::Move { client_address, peer_address } => (client_address, peer_address),
-            MemberAction::Remove | MemberAction::Promote => ("", ""),
+            MemberAction::Remove | MemberAction::Promote | MemberAction::RaiseLevel => ("", ""),
         }
     }
 }

@@ -136,7 +136,7 @@ impl MemberBody {
 
 impl CallError {
     /// Every error.
-    pub const ALL: [Self; 14] = [
+    pub const ALL: [Self; 13] = [
         Self::Unknown,
         Self::NoLeader,
         Self::NotFound,
@@ -149,7 +149,6 @@ impl CallError {
         Self::Unhealthy,
         Self::TooManyMembers,
         Self::TooLarge,
-        Self::Version,
         Self::Busy,
     ];
 

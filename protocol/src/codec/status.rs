@@ -43,13 +43,8 @@ impl NodeStatus {
             + self.notes.iter().map(bytes_len).sum::<usize>()
             + 4
             + self.counters.iter().map(|(name, _)| COUNTER_BYTES_MIN + name.len()).sum::<usize>()
-            + if self.has_build() { self.build.encoded_len() } else { 0 }
-            + self.causes.as_deref().map_or(0, cause::encoded_len)
-    }
-
-    /// Whether the build is encoded. The status of older nodes ends before it.
-    fn has_build(&self) -> bool {
-        self.build != Build::default() || self.causes.is_some()
+            + self.build.encoded_len()
+            + cause::encoded_len(&self.causes)
     }
 
     pub(crate) fn encode(&self, out: &mut impl BufMut) {
@@ -77,12 +72,8 @@ impl NodeStatus {
             put_bytes(out, name.as_bytes());
             out.put_u64_le(*count);
         });
-        if self.has_build() {
-            self.build.encode(out);
-        }
-        if let Some(causes) = &self.causes {
-            cause::encode(causes, out);
-        }
+        self.build.encode(out);
+        cause::encode(&self.causes, out);
     }
 
     pub(crate) fn decode(fields: &mut Fields<'_>) -> Result<Self, DecodeError> {
@@ -110,7 +101,7 @@ impl NodeStatus {
             notes: fields.list(NOTE_BYTES_MIN, "notes", |fields| fields.text("note").map(str::to_owned))?,
             counters: fields.list(COUNTER_BYTES_MIN, "counters", counter)?,
             build: Build::decode(fields)?,
-            causes: if fields.rest().is_empty() { None } else { Some(cause::decode(fields)?) },
+            causes: cause::decode(fields)?,
         };
         let newer = fields.rest().len();
         fields.take(newer, "fields of a newer version")?;
@@ -134,9 +125,6 @@ impl Build {
     }
 
     fn decode(fields: &mut Fields<'_>) -> Result<Self, DecodeError> {
-        if fields.rest().is_empty() {
-            return Ok(Self::default());
-        }
         let (version, commit) = (fields.text("version")?.to_owned(), fields.text("commit")?.to_owned());
         let format =
             |fields: &mut Fields<'_>| Ok((fields.text("format name")?.to_owned(), fields.u32("format version")?));

@@ -18,7 +18,7 @@
 //! | offset | size | step |
 //! |---|---|---|
 //! | 0 | 1 | kind: of a command that changes one key, or 64 get, 65 keep, 66 read a range, 67 remove a range, 68 nested transaction |
-//! | 1 | 1 | TTL kind: 0 unchanged, 1 no expiry, 2 milliseconds, 3 lease, 4 lease name |
+//! | 1 | 1 | TTL kind: 0 unchanged, 1 no expiry, 2 milliseconds, 3 lease, 4 lease name, 5 milliseconds that count outages |
 //! | 2 | 1 | 1 if the step may be refused without failing the transaction |
 //! | 3 | 1 | range read: 1 keys only, 2 count only; else 0 |
 //! | 4 | 4, 4 | key length, value length |
@@ -76,7 +76,7 @@ impl Expiry {
     pub fn to_wire(self) -> (u8, u64) {
         match self {
             Self::Never => (0, 0),
-            Self::At(time) => (1, time.0),
+            Self::At(time) | Self::AtLogTime(time) => (1, time.0),
             Self::With(lease) | Self::Named { lease, .. } => (2, lease.0),
         }
     }
@@ -101,6 +101,7 @@ impl Ttl {
             Self::For(ms) => (2, ms),
             Self::With(session) => (3, session.0),
             Self::Named(name) => (4, name),
+            Self::CountingOutages(ms) => (5, ms),
         }
     }
 
@@ -111,7 +112,8 @@ impl Ttl {
             (2, ms @ 1..) => Ok(Self::For(ms)),
             (3, session @ 1..) => Ok(Self::With(SessionId(session))),
             (4, name @ 1..) => Ok(Self::Named(name)),
-            (0..=4, value) => Err(DecodeError::Value { field: "TTL", value }),
+            (5, ms @ 1..) => Ok(Self::CountingOutages(ms)),
+            (0..=5, value) => Err(DecodeError::Value { field: "TTL", value }),
             (other, _) => Err(DecodeError::Value { field: "TTL kind", value: other.into() }),
         }
     }

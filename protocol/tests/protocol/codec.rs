@@ -3,7 +3,6 @@
 use bytes::{BufMut, Bytes};
 use proptest::prelude::*;
 use proptest::test_runner::{Config, TestRunner};
-use raftkv_protocol::format::{HelloReply, Life, Purpose};
 use raftkv_protocol::frame::{needed, split};
 use raftkv_protocol::kind::Kind;
 use raftkv_protocol::message::{Envelope, Message};
@@ -63,30 +62,6 @@ fn a_stream_split_anywhere_yields_the_same_frames() {
     }
 }
 
-/// Returns the sample as older senders would encode it, each with its length: a status without its causes or its build,
-/// or a HELLO without its `life` field.
-fn older<'a>(sample: &Sample<'a>) -> Vec<(usize, Sample<'a>)> {
-    let whole = sample.encode().len();
-    let mut sample = sample.clone();
-    match &mut sample {
-        Sample::Reply(Reply { body: ReplyBody::Status(status), .. }) => {
-            if status.causes.take().is_none() {
-                status.build = Default::default();
-            }
-            let length = sample.encode().len();
-            let mut versions = if length < whole { older(&sample) } else { Vec::new() };
-            versions.push((length, sample));
-            versions
-        }
-        Sample::Hello(hello) | Sample::HelloReply(HelloReply::Accepted(hello)) if hello.purpose != Purpose::Client => {
-            let life = 36 + 8 * hello.life.numbers.len();
-            hello.life = Life::default();
-            vec![(whole - life, sample)]
-        }
-        _ => Vec::new(),
-    }
-}
-
 #[test]
 fn a_truncated_frame_needs_more_and_a_truncated_payload_is_an_error() {
     for_every_kind(20, |kind, sample| {
@@ -95,14 +70,10 @@ fn a_truncated_frame_needs_more_and_a_truncated_payload_is_an_error() {
             assert_eq!(split(&bytes[..cut], MAX), Ok(None), "cut at {cut}");
             assert!(needed(&bytes[..cut], MAX).unwrap() > cut);
         }
-        let older = older(&sample);
         for cut in 16..bytes.len() {
             let frame = raw_frame(kind as u8, kind.head_bytes(), &bytes[16..cut]);
             let received = Sample::receive(&frame);
-            match older.iter().find(|(end, _)| *end == cut) {
-                Some((_, older)) => assert_eq!(received.as_ref(), Ok(older)),
-                None => assert!(matches!(received, Err(Refused::Decode(_))), "cut at {cut}"),
-            }
+            assert!(matches!(received, Err(Refused::Decode(_))), "cut at {cut}");
         }
     });
 }

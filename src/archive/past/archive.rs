@@ -2,9 +2,10 @@
 
 use kv::ViewPinned;
 use notation::Dated;
+use protocol::Index;
+use protocol::downtime::KeyClock;
 use protocol::timeline::Stamp;
 use protocol::watch::{Change, Happened};
-use protocol::{Index, LogTime};
 
 use super::{Past, VisitChange};
 use crate::line::Line;
@@ -45,9 +46,9 @@ impl Past for Line {
         (self.reader.notes)(&format!("the archive lacks the changes of the revisions {} to {up_to}", after.next()));
     }
 
-    fn state(&mut self, revision: Index, visit: &mut dyn FnMut(ViewPinned<'_>, LogTime, u64)) -> Result<(), Error> {
+    fn state(&mut self, revision: Index, visit: &mut dyn FnMut(ViewPinned<'_>, KeyClock)) -> Result<(), Error> {
         let state = self.state_at(revision)?;
-        visit(state.store.reader().pin().current(), state.position.log_time, state.store.downtime_ms());
+        visit(state.store.reader().pin().current(), state.store.clock(state.position.log_time));
         Ok(())
     }
 

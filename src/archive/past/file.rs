@@ -6,6 +6,7 @@ use base::disk::Disk;
 use engine::replica;
 use kv::{Store, Timeline, ViewPinned};
 use notation::Dated;
+use protocol::downtime::KeyClock;
 use protocol::watch::Change;
 use protocol::{Index, LogTime, UserId};
 use storage::snapshot::Backup;
@@ -54,12 +55,12 @@ impl Past for Loaded {
         Ok(Some((first, last.min(up_to))).filter(|(first, last)| first < last))
     }
 
-    fn state(&mut self, revision: Index, visit: &mut dyn FnMut(ViewPinned<'_>, LogTime, u64)) -> Result<(), Error> {
+    fn state(&mut self, revision: Index, visit: &mut dyn FnMut(ViewPinned<'_>, KeyClock)) -> Result<(), Error> {
         self.check(revision)?;
         let mut reader = self.store.reader();
         let pinned = reader.pin();
         let state = pinned.history().map_or(Ok(pinned.current()), |history| history.at(revision));
-        visit(state.expect("the revision is in the history"), self.log_time, self.store.downtime_ms());
+        visit(state.expect("the revision is in the history"), self.store.clock(self.log_time));
         Ok(())
     }
 

@@ -15,6 +15,7 @@ use client::internal::{PastKey, owned};
 use client::{Access, Expiry, KeyExpiry, Removal, Settings, Version};
 use kv::{ViewPinned, expiry_at, upper_bound};
 use notation::{Dated, Point};
+use protocol::downtime::KeyClock;
 use protocol::timeline::{RevisionPage, RevisionSummary, Span, Stamp};
 use protocol::watch::{Change, Happened};
 use protocol::{ClusterId, Index, LogTime};
@@ -38,7 +39,7 @@ pub(crate) trait Past {
     /// Tells the user that the revisions in between are not listed.
     fn note_gap(&self, _after: Index, _up_to: Index) {}
     /// Passes the keys at a revision, and its log time and downtime, to `visit`.
-    fn state(&mut self, revision: Index, visit: &mut dyn FnMut(ViewPinned<'_>, LogTime, u64)) -> Result<(), Error>;
+    fn state(&mut self, revision: Index, visit: &mut dyn FnMut(ViewPinned<'_>, KeyClock)) -> Result<(), Error>;
     /// Passes the changes after `after`, up to and including `up_to`, to `visit` in order.
     fn changes(&mut self, after: Index, up_to: Index, visit: &mut VisitChange<'_>) -> Result<(), Error>;
 }
@@ -52,7 +53,7 @@ pub struct Queries {
     /// The present log time, if the past reaches up to it.
     now: Option<LogTime>,
     /// That time as a key time, once a key with a TTL has needed it.
-    key_time: Option<LogTime>,
+    clock: Option<KeyClock>,
     /// The removals that were seen of keys in earlier differences. No state tells since when a key is missing.
     removals: BTreeSet<(Vec<u8>, Index)>,
 }
@@ -104,7 +105,7 @@ impl Queries {
     }
 
     pub(crate) fn new(past: impl Past + 'static, now: Option<LogTime>) -> Self {
-        Queries { past: Box::new(past), now, key_time: None, removals: BTreeSet::new() }
+        Queries { past: Box::new(past), now, clock: None, removals: BTreeSet::new() }
     }
 
     /// Like [`Past::window`], with a note if a gap after `after` is skipped.
@@ -130,7 +131,7 @@ impl Queries {
         pages: &mut [KeyVersions],
     ) -> Result<(), Error> {
         let mut at_start = Vec::new();
-        self.past.state(after, &mut |state, _, _| {
+        self.past.state(after, &mut |state, _| {
             at_start = keys.iter().map(|wanted| state.get(wanted.key).as_ref().map(owned)).collect()
         })?;
         let up_to = keys.iter().map(|wanted| wanted.last).fold(after, Index::max);
@@ -169,20 +170,18 @@ impl Queries {
             .enumerate()
             .flat_map(|(position, span)| [(span.after, position, false), (span.up_to, position, true)]);
         for (revision, position, is_after) in BTreeSet::from_iter(sides) {
-            self.past.state(revision, &mut |state, log_time, downtime_ms| {
-                let key_time = log_time.with_downtime(downtime_ms);
+            self.past.state(revision, &mut |state, clock| {
                 for KeyDifference { key, before, after, .. } in found[position].values_mut() {
                     let side = if is_after { after } else { before };
-                    side.value =
-                        state.found(key).map(|found| (owned(&found.versioned), reported(found.ends, key_time)));
+                    side.value = state.found(key).map(|found| (owned(&found.versioned), reported(found.ends, clock)));
                     side.since = side.value.as_ref().map_or(side.since, |(entry, _)| entry.revision);
                 }
             })?;
         }
         let sides = found.iter_mut().flat_map(BTreeMap::values_mut).flat_map(|it| [&mut it.before, &mut it.after]);
         for (_, expiry) in sides.filter_map(|side| side.value.as_mut()) {
-            if matches!(expiry.ends, Expiry::At(_))
-                && let Some(now) = self.present_key_time()?
+            if expiry.ends.has_deadline()
+                && let Some(now) = self.present_clock()?
             {
                 *expiry = expiry_at(expiry.ends, now);
             }
@@ -190,13 +189,13 @@ impl Queries {
         Ok(())
     }
 
-    /// The present key time, if the past reaches up to it. Only the last state has the downtime of all outages (C-366).
-    fn present_key_time(&mut self) -> Result<Option<LogTime>, Error> {
-        if let (Some(now), None) = (self.now, self.key_time) {
+    /// The present time, if the past reaches up to it. Only the last state has the downtime of all outages (C-366).
+    fn present_clock(&mut self) -> Result<Option<KeyClock>, Error> {
+        if let (Some(now), None) = (self.now, self.clock) {
             let last = self.past.extent().1;
-            self.past.state(last, &mut |_, _, downtime_ms| self.key_time = Some(now.with_downtime(downtime_ms)))?;
+            self.past.state(last, &mut |_, last| self.clock = Some(KeyClock { log_time: now, ..last }))?;
         }
-        Ok(self.key_time)
+        Ok(self.clock)
     }
 }
 
@@ -218,14 +217,12 @@ impl BackupReader for Queries {
     }
 
     fn keys(&mut self, at: Index, from: &[u8], to: &[u8], visit: &mut VisitKey<'_>) -> Result<(), BackupError> {
-        self.past.state(at, &mut |state, log_time, downtime_ms| {
+        self.past.state(at, &mut |state, clock| {
             let mut keys = state
                 .range(from, None)
                 .with_expiry()
                 .take_while(|(item, _)| upper_bound(to).is_none_or(|to| item.key < to));
-            let _ = keys.all(|(item, expiry)| {
-                visit(item.key, owned(&item.versioned), reported(expiry, log_time.with_downtime(downtime_ms)))
-            });
+            let _ = keys.all(|(item, expiry)| visit(item.key, owned(&item.versioned), reported(expiry, clock)));
         })?;
         Ok(())
     }
@@ -307,8 +304,8 @@ impl BackupReader for Queries {
 }
 
 /// A key's expiry as a node reports it, which is without the name that a lease of etcd has.
-fn reported(ends: Expiry, key_time: LogTime) -> KeyExpiry {
-    expiry_at(ends.lease().map_or(ends, Expiry::With), key_time)
+fn reported(ends: Expiry, clock: KeyClock) -> KeyExpiry {
+    expiry_at(ends.lease().map_or(ends, Expiry::With), clock)
 }
 
 fn version(what: Happened<'_>) -> Version {
@@ -330,6 +327,6 @@ mod tests {
     #[test]
     fn a_key_with_a_lease_of_etcd_keeps_its_owner_c194() {
         let lease = SessionId(7);
-        assert_eq!(reported(Expiry::Named { lease, name: 9 }, LogTime(0)).ends, Expiry::With(lease));
+        assert_eq!(reported(Expiry::Named { lease, name: 9 }, KeyClock::default()).ends, Expiry::With(lease));
     }
 }

@@ -74,7 +74,7 @@ pub fn save_on(disk: &Disk, dir: &Path, file: &Path, until: Option<&Point>, boot
     let written = match history {
         None => snapshot::write(disk, &partial, &header, &store).map(|summary| (summary, None)),
         Some(backup) => backup
-            .rewind_with(revision, (&header, store.clock_offset()), store.capture_sessions().iter(), &partial)
+            .rewind_with(revision, (&header, store.backup_clock_offset()), store.capture_sessions().iter(), &partial)
             .and_then(|rewound| Ok((Backup::open(disk, &partial)?.summary(), Some(rewound)))),
     };
     let (summary, rewound) = written.inspect_err(|_| drop(disk.unlink(&partial)))?;

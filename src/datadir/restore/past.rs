@@ -94,6 +94,14 @@ impl PastKeys {
         }
     }
 
+    /// How far that key time is ahead of the log time.
+    pub fn downtime_ms(&self) -> u64 {
+        match &self.contents {
+            Contents::Backup(backup) => backup.downtime_ms(),
+            Contents::Etcd(_) => 0,
+        }
+    }
+
     /// Passes the keys in `from..to` to `visit` in ascending order, for as long as it returns true.
     pub fn read(
         &self,

@@ -36,12 +36,15 @@ impl Replica {
     /// back.
     pub fn set_level_held(&mut self, is_held: bool) {
         self.local.rules.set_level_held(is_held);
+        self.local.names_changed = true;
+        self.local.chores.note_change();
     }
 
     /// Begins or ends the read-only mode (C-314), which the caller has stored. A node without a cluster ignores it.
     pub fn set_read_only(&mut self, is_read_only: bool) {
         let Phase::Member(member) = &mut self.phase else { return };
         self.local.rules.set_read_only(is_read_only, member.raft_mut());
+        self.local.names_changed = true;
         self.local.chores.note_change();
         self.local.names_changed = true;
     }

@@ -477,6 +477,7 @@ impl Replica {
             connected: formation.connected_disks().chain([own]).collect(),
             refusals: formation.refusals(),
             replacements: replacements.map(|(waiting, due)| (waiting.clone(), due)).collect(),
+            level_rises_at: self.raft().and_then(|raft| rules.level_rises_at(raft.configuration(), formation)),
             findings: formation.findings(),
             why_not_formed: formation.why_not_formed(),
             awaits_deployer: formation.awaits_deployer(),

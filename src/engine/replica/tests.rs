@@ -43,6 +43,7 @@ mod stale_disks;
 mod stalls;
 mod succession;
 mod transfer;
+mod upgrade;
 
 struct Rig {
     now: Time,

@@ -47,14 +47,15 @@ impl Service {
     ) -> Result<(), Refusal> {
         checks::check_addresses(&change)?;
         self.check_caught_up()?;
-        let verb = match change.action {
-            MemberAction::Admit { .. } if self.published.client_address(change.node).is_some() => "replace",
-            MemberAction::Admit { .. } => "add",
-            MemberAction::Remove => "remove",
-            MemberAction::Promote => "promote",
-            _ => "move",
-        };
-        let action = (!change.is_rehearsal).then(|| format!("member {verb} {}", change.node));
+        let of_member = |verb| format!("member {verb} {}", change.node);
+        let action = (!change.is_rehearsal).then(|| match change.action {
+            MemberAction::Admit { .. } if self.published.client_address(change.node).is_some() => of_member("replace"),
+            MemberAction::Admit { .. } => of_member("add"),
+            MemberAction::Remove => of_member("remove"),
+            MemberAction::Promote => of_member("promote"),
+            MemberAction::RaiseLevel => "upgrade finish".to_owned(),
+            _ => of_member("move"),
+        });
         let reply_to = self.begin_admin(connection, tag, action)?;
         self.batch.requests.push(Request::Change { reply_to, change: Change::from(change) });
         Ok(())

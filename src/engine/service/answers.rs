@@ -326,15 +326,15 @@ impl Service {
             }
             ReadKind::Permit => respond(tag, Response::Permit),
             ReadKind::Get(key) | ReadKind::Expiry(key) => {
-                let (found, key_time) = (pinned.found(key), || self.published.key_time(self.now));
-                if read.removes_overdue && is_overdue(found, key_time) {
+                let (found, clock) = (pinned.found(key), || self.published.key_clock(self.now));
+                if read.removes_overdue && is_overdue(found, clock) {
                     let key = key.clone();
                     return self.await_removal(read, [key]);
                 }
                 if let ReadKind::Expiry(_) = read.kind {
                     respond(
                         tag,
-                        Response::Expiry { found: found.map(|found| expiry_at(found.ends, key_time())), revision },
+                        Response::Expiry { found: found.map(|found| expiry_at(found.ends, clock())), revision },
                     );
                 } else {
                     let receipt = &self.receipt_of(self.reply_to(read.connection, tag));
@@ -350,9 +350,9 @@ impl Service {
             ReadKind::History => respond(tag, Response::History { status: self.history_status(pinned), revision }),
             ReadKind::Transaction(pending) => {
                 let keys = pending.command().accesses().filter(|access| access.to.is_none()).map(|access| access.key);
-                let key_time = || self.published.key_time(self.now);
+                let clock = || self.published.key_clock(self.now);
                 let may_wait = read.removes_overdue && pending.view.is_none();
-                let overdue = keys.filter(|key| may_wait && is_overdue(pinned.found(key), key_time));
+                let overdue = keys.filter(|key| may_wait && is_overdue(pinned.found(key), clock));
                 let overdue: Vec<Bytes> = overdue.map(Bytes::copy_from_slice).collect();
                 if !overdue.is_empty() {
                     return self.await_removal(read, overdue);

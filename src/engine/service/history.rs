@@ -122,7 +122,7 @@ impl Service {
             PastQuery::Differences(span) | PastQuery::NextDifference(span) if span.up_to <= revision => span.after,
             PastQuery::Revisions(span) | PastQuery::Differences(span) | PastQuery::NextDifference(span) => span.up_to,
         };
-        let (log_time, key_time) = (self.published.log_time(self.now), self.published.key_time(self.now));
+        let (log_time, clock) = (self.published.log_time(self.now), self.published.key_clock(self.now));
         let response = in_history(pinned, named, |history| {
             let mut timeline = Timeline::new(pinned, *history, user);
             let response = match query {
@@ -135,14 +135,14 @@ impl Service {
                     Response::RevisionAt { found: timeline.revision_at(time, log_time), revision }
                 }
                 PastQuery::Revisions(span) => Response::Revisions { page: timeline.revisions(&span)?, revision },
-                PastQuery::Differences(span) => match timeline.differences(&span, key_time)? {
+                PastQuery::Differences(span) => match timeline.differences(&span, clock)? {
                     page if page.differences.first().is_some_and(exceeds_frame) => {
                         Response::Refused(Refusal::values_exceed_frame())
                     }
                     page => Response::Differences { page, revision },
                 },
                 PastQuery::NextDifference(span) => {
-                    Response::Differences { page: timeline.next_difference(&span, key_time)?, revision }
+                    Response::Differences { page: timeline.next_difference(&span, clock)?, revision }
                 }
             };
             self.scans.visited += timeline.visited;

@@ -9,9 +9,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use kv::Found;
 use protocol::command::Command;
+use protocol::downtime::KeyClock;
 use protocol::forward::Write;
-use protocol::transaction::{Condition, Expiry, TransactionBuilder};
-use protocol::{Entry, LogTime, RequestId, UserId};
+use protocol::transaction::{Condition, TransactionBuilder};
+use protocol::{Entry, RequestId, UserId};
 
 use super::reads::{Read, ReadKind};
 use super::{Call, Connection, Service};
@@ -48,10 +49,10 @@ impl Overdue {
     }
 }
 
-/// Whether the key's time to live has passed at `key_time`.
+/// Whether the key's time to live has passed.
 #[inline]
-pub fn is_overdue(found: Option<Found<'_>>, key_time: impl FnOnce() -> LogTime) -> bool {
-    matches!(found, Some(Found { ends: Expiry::At(time), .. }) if time <= key_time())
+pub fn is_overdue(found: Option<Found<'_>>, clock: impl FnOnce() -> KeyClock) -> bool {
+    found.is_some_and(|found| found.ends.has_deadline() && clock().has_passed(found.ends))
 }
 
 impl Service {

@@ -6,10 +6,11 @@
 
 use bytes::Bytes;
 use kv::limits;
+use protocol::Index;
+use protocol::downtime::KeyClock;
 use protocol::reply::{Item, KeyExpiry, Page, Reason};
 use protocol::request::{Scan, ViewId};
 use protocol::transaction::Expiry;
-use protocol::{Index, LogTime};
 
 use super::{Connection, Refusal, Respond, Response, Service, Tag};
 pub use kv::upper_bound;
@@ -60,7 +61,7 @@ pub(super) struct PendingScan {
 #[derive(Default)]
 struct PageBuilder<'a> {
     /// The time from which times to live are counted, if the scan asks for them.
-    key_time: Option<LogTime>,
+    clock: Option<KeyClock>,
     items: Vec<Item<'a>>,
     expiries: Vec<(u32, KeyExpiry)>,
     count: u64,
@@ -99,8 +100,8 @@ impl Service {
                 return true;
             }
         };
-        let key_time = scan.with_expiry.then(|| self.published.key_time(self.now));
-        let mut built = PageBuilder { key_time, ..PageBuilder::default() };
+        let clock = scan.with_expiry.then(|| self.published.key_clock(self.now));
+        let mut built = PageBuilder { clock, ..PageBuilder::default() };
         let Walked { resume, visited } =
             walk(range, limits::PAGE_VISITED_KEYS_MAX, |item, ends| built.add(scan, item, ends));
         self.scans.visited += visited;
@@ -167,8 +168,8 @@ impl<'a> PageBuilder<'a> {
         if self.bytes > limits::PAGE_BYTES_MAX && self.count > 0 {
             return false;
         }
-        if let Some(key_time) = self.key_time.filter(|_| ends != Expiry::Never) {
-            self.expiries.push((self.items.len() as u32, expiry_at(ends, key_time)));
+        if let Some(clock) = self.clock.filter(|_| ends != Expiry::Never) {
+            self.expiries.push((self.items.len() as u32, expiry_at(ends, clock)));
             self.bytes += size_of::<(u32, KeyExpiry)>();
         }
         self.items.push(item);

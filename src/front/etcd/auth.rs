@@ -20,8 +20,7 @@ use etcd_wire::messages::{AuthStatusResponse, AuthenticateRequest, AuthenticateR
 use kv::Outcome;
 use kv::limits::{TOKENS_MAX, TOKENS_PER_USER_MAX};
 use protocol::command::Command;
-use protocol::reply::Reason;
-use protocol::users::UserChange;
+use protocol::users::{UserAction, UserChange};
 use protocol::{LogTime, UserId};
 
 use super::call::context::{Context, Halt, Operation};
@@ -30,7 +29,7 @@ use super::call::reply::Reply;
 use super::call::work::{Task, Work};
 use super::limits::TIMEOUT_MS;
 use super::status::Status;
-use token::{Level, Token, log_time};
+use token::{Token, lifetime_ms, log_time};
 
 /// The tokens that this node shares or is storing. With these, a burst of logins or calls needs only a few entries.
 #[derive(Debug, Default)]
@@ -82,7 +81,6 @@ pub struct Login {
     storing: ([u8; 32], String),
     /// The login has offered its new token for sharing, so a second attempt must not make that its own.
     is_sharing: bool,
-    level: Level,
 }
 
 impl Recognised {
@@ -130,7 +128,7 @@ impl Known {
     fn of(context: &Context<'_>, text: &[u8]) -> Option<Known> {
         let token = Token::parse(context, text)?;
         let expiry = token.expiry(context)?;
-        let margin_ms = if token.is_renewable(context) { token.lifetime_ms(context) / 2 } else { 0 };
+        let margin_ms = if token.is_renewable(context) { lifetime_ms(context) / 2 } else { 0 };
         Some(Known { login: token.login, expiry, renewal: LogTime(expiry.0.saturating_sub(margin_ms)) })
     }
 
@@ -138,7 +136,7 @@ impl Known {
     #[cold]
     fn renew(&mut self, context: &mut Context<'_>, text: &[u8], work: &mut Work) -> Result<(), Halt> {
         let token = Token::parse(context, text).ok_or(Status::INVALID_TOKEN)?;
-        let retry_ms = (token.lifetime_ms(context) / 8).min(TIMEOUT_MS);
+        let retry_ms = (lifetime_ms(context) / 8).min(TIMEOUT_MS);
         let shared = context.shared;
         let mut issued = shared.issued.tokens();
         if !issued.is_storing(context, &token) {
@@ -147,7 +145,7 @@ impl Known {
             if !context.service.may_renew() {
                 return Ok(());
             }
-            encode_entry(context, &token, Level::Stays);
+            encode_entry(context, &token);
             submit_detached(context.service, &context.scratch.command, UserId::LOCAL);
             issued.note_entry(context, &token, context.service.now() + Span::millis(retry_ms));
         }
@@ -250,14 +248,7 @@ impl Login {
             None => return Err(Status::AUTH_NOT_ENABLED),
         };
         let new = Token::parse(context, text.as_bytes());
-        Ok(Login {
-            new,
-            text,
-            is_verified: false,
-            storing: Default::default(),
-            is_sharing: false,
-            level: Level::MayRise,
-        })
+        Ok(Login { new, text, is_verified: false, storing: Default::default(), is_sharing: false })
     }
 
     /// Returns a stored token for a user whose password has been verified.
@@ -275,16 +266,7 @@ impl Login {
             failure => failure,
         };
         context.shared.issued.tokens().submitted.remove(hash);
-        match failure? {
-            // The level cannot rise now, or an older leader does not know the entry.
-            Operation::Written(WriteResult::NotExecuted { reason: Reason::Version | Reason::UnknownKind, .. })
-                if self.level == Level::MayRise =>
-            {
-                self.level = Level::Stays;
-                self.issue(context, operation, new)
-            }
-            other => Err(other.failure()),
-        }
+        Err(failure?.failure())
     }
 
     /// Submits an entry, unless the login gets a shared token that is fresh, which this returns. Pauses while the
@@ -309,7 +291,7 @@ impl Login {
             }
         }
         let (token, text) = chosen;
-        encode_entry(context, &token, self.level);
+        encode_entry(context, &token);
         context.submit(0, Route::ForwardAndApply, Some(UserId::LOCAL))?;
         issued.note_entry(context, &token, context.deadline());
         if !is_own {
@@ -322,8 +304,8 @@ impl Login {
     }
 }
 
-fn encode_entry(context: &mut Context<'_>, token: &Token, level: Level) {
+fn encode_entry(context: &mut Context<'_>, token: &Token) {
     let name = context.pinned.users().name_of(token.user);
-    let action = token.action(context, level);
+    let action = UserAction::AddTokenWithTtl(&token.hash, lifetime_ms(context));
     context.encode(&Command::ChangeUsers(UserChange { name, action }));
 }

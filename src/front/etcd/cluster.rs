@@ -185,7 +185,6 @@ fn status(error: CallError) -> Status {
         CallError::Unhealthy | CallError::Busy => Status::UNHEALTHY,
         CallError::TooManyMembers => Status::TOO_MANY_MEMBERS,
         CallError::TooLarge => Status::URLS_TOO_LONG,
-        CallError::Version => Status::MEMBERS_NEED_LEVEL,
     }
 }
 

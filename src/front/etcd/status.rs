@@ -105,7 +105,6 @@ statuses! {
     NO_HISTORY = Unavailable, "raftkv: history is not on yet, so the request was not executed; it needs a leader, all members upgraded, and cluster-level = auto";
     // Clients take `Unavailable` for a dead host. Some then stop reading from it, and others repeat the call at once.
     FROZEN = FailedPrecondition, "raftkv: the cluster is frozen for a move back to etcd, so nothing was changed; try again after the move";
-    NO_ROLES_YET = FailedPrecondition, "raftkv: roles and etcd's passwords need feature level 7, so nothing was changed; upgrade all members, and set cluster-level = auto";
     NO_LARGE_REQUESTS_YET = FailedPrecondition, "raftkv: the first request above 1.5 MiB or 4,096 operations raises the feature level to 9, so it was not executed; that needs a report from each member since the leader's start, and cluster-level = auto";
     MEMBER_TOO_SMALL = ResourceExhausted, "raftkv: a member has too little memory or disk space for so large a request, which was not executed: send less, remove keys, or give all members more";
     INVALID_NAME = InvalidArgument, "raftkv: a name has 1 to 255 characters from A-Z a-z 0-9 . _ - @ : / +; nothing was changed";
@@ -118,7 +117,6 @@ statuses! {
     NO_RANDOMNESS = Unavailable, "raftkv: the system gave no random numbers: try again";
     TOO_MANY_MEMBERS = FailedPrecondition, "raftkv: a cluster may have 9 members, so none was added: remove one first";
     URLS_TOO_LONG = InvalidArgument, "raftkv: a member's name and URLs may have 1 KiB together; the members were not changed";
-    MEMBERS_NEED_LEVEL = FailedPrecondition, "raftkv: the members were not changed; that needs all members upgraded, and cluster-level = auto";
     SORT_TOO_LARGE = ResourceExhausted, "raftkv: too many keys to sort, or too large ones, but any write was executed: ask for fewer keys, sort in the client, or raise client-bytes";
     REPLY_ABOVE_MEMORY = ResourceExhausted, "raftkv: the transaction reads too many ranges for one reply, but any write was executed: split it, or raise client-bytes";
     TOO_MANY_LEASE_KEYS = ResourceExhausted, "raftkv: the lease has too many keys to list: ask without its keys, or raise client-bytes";

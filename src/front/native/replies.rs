@@ -62,7 +62,10 @@ impl FrontEnd {
             }
             Response::RevisionAt { found, revision } => body(out, request, revision, ReplyBody::RevisionAt(found)),
             Response::Revisions { page, revision } => body(out, request, revision, ReplyBody::Revisions(page)),
-            Response::Differences { page, revision } => body(out, request, revision, ReplyBody::Differences(page)),
+            Response::Differences { page, revision } => {
+                let trailer = page.trailer();
+                with_trailer(out, request, revision, ReplyBody::Differences(page), &trailer);
+            }
             Response::History { status, revision } => body(out, request, revision, ReplyBody::History(status)),
             Response::Login(Ok(())) => ok(out, request),
             Response::Diagnostics(Ok(json)) => body(out, request, Index(0), ReplyBody::Message(&json)),
@@ -292,10 +295,14 @@ fn member_change(out: &mut Vec<u8>, request: RequestId, result: Result<(), NotCh
             "the node now has a different data directory: check the member list and try again"
         }
         Err(NotChanged::ReadOnly) => {
-            "a frozen cluster admits no member or data directory: run `raftkv move cancel` first"
+            "a frozen cluster admits no member or data directory, and keeps its feature level: run `raftkv move cancel` first"
         }
         Err(NotChanged::LevelHeld) => {
             "the leader has `cluster-level = hold`, and this change would raise the feature level: set it to `auto`"
+        }
+        Err(NotChanged::NotUpgraded(node)) => {
+            why = format!("node {node} runs an older version, or is not connected: upgrade and start it, or remove it");
+            &why
         }
         Err(NotChanged::NoQuorum) => {
             "after this change, no majority of the voters would be connected and up to date: first repair the members that \

@@ -6,7 +6,6 @@ use engine::service::{self, Keys, Route, Tag, Write, is_overdue};
 use engine::slow::Ending;
 use protocol::command::Command;
 use protocol::frame::client_frame_bytes_max;
-use protocol::history::HISTORY_LEVEL;
 use protocol::program::{INSTRUCTIONS_MAX, Instruction, Op, Property, When};
 use protocol::reply::Reason;
 use protocol::{Entry, Sequence, SessionId};
@@ -21,7 +20,6 @@ use crate::resp::{Arguments, Bounds, Malformed, Parser, Skipper, Writer};
 
 /// The name under which commands and transactions that exceed their size are reported.
 const TOO_LARGE: &str = "a call above the size limit";
-const TOO_LARGE_FOR_LEVEL: &str = "a call above 1 MiB (`raftkv history on` allows 1.5 MiB)";
 
 /// A session id and a sequence number. Both are zero for a write outside a session.
 pub(super) type Numbered = (SessionId, Sequence);
@@ -306,53 +304,31 @@ impl Call<'_, '_> {
         Ok(())
     }
 
-    /// The size that a program may have at any feature level. This is the size of the largest native command, which always
-    /// fits in a log segment and a peer frame.
+    /// The size up to which commands are joined into one program. It is that of the largest usual native command.
     pub(super) fn program_bytes_max(&self) -> usize {
         client_frame_bytes_max(limits::KEY_BYTES_MAX, self.turn.service.sizes().value_bytes_max)
     }
 
-    #[inline]
-    pub(super) fn check_size(&self, instructions: usize, bytes: usize) -> Done {
-        if instructions <= INSTRUCTIONS_MAX && bytes <= self.program_bytes_max() {
-            return Ok(());
-        }
-        self.check_extended_size(instructions, bytes)
+    /// The size that one call may have, which is that of an extended transaction (C-260).
+    fn call_bytes_max(&self) -> usize {
+        client_frame_bytes_max(limits::KEY_BYTES_MAX, self.turn.service.sizes().extended_value_bytes_max())
     }
 
-    /// The most bytes of a program now, and from the level of extended transactions on. Only then do the frames of all
-    /// members carry a program of their size (C-260).
-    fn extended_sizes(&self) -> [usize; 2] {
-        let service = &self.turn.service;
-        let extended = client_frame_bytes_max(limits::KEY_BYTES_MAX, service.sizes().extended_value_bytes_max());
-        let has_level = service.published().listed().level >= HISTORY_LEVEL;
-        [if has_level { extended } else { self.program_bytes_max() }, extended]
+    #[inline]
+    pub(super) fn check_size(&self, instructions: usize, bytes: usize) -> Done {
+        if instructions <= INSTRUCTIONS_MAX && bytes <= self.call_bytes_max() {
+            return Ok(());
+        }
+        Err(Halt::unsupported(TOO_LARGE, self.size_refusal()))
     }
 
     #[cold]
-    fn check_extended_size(&self, instructions: usize, bytes: usize) -> Done {
-        match self.extended_sizes() {
-            [bytes_max, _] if instructions <= INSTRUCTIONS_MAX && bytes <= bytes_max => Ok(()),
-            [bytes_max, extended] if bytes > bytes_max && bytes_max < extended => {
-                Err(Halt::unsupported(TOO_LARGE_FOR_LEVEL, self.size_refusal()))
-            }
-            _ => Err(Halt::unsupported(TOO_LARGE, self.size_refusal())),
-        }
-    }
-
     fn size_refusal(&self) -> String {
-        let [bytes_max, extended] = self.extended_sizes();
-        let mut text = format!(
-            "ERR one command or transaction holds at most {INSTRUCTIONS_MAX} operations and {bytes_max} bytes; not \
-             executed: split it, or use a pipeline without MULTI"
-        );
-        if bytes_max < extended {
-            text += &format!(
-                ". It may have {extended} bytes from feature level 6, which `raftkv history on` reaches, and which \
-                 stays after `raftkv history off`"
-            );
-        }
-        text
+        format!(
+            "ERR one command or transaction holds at most {INSTRUCTIONS_MAX} operations and {} bytes; not executed: \
+             split it, or use a pipeline without MULTI",
+            self.call_bytes_max()
+        )
     }
 
     /// Refuses the command if the open transaction cannot grow by `bytes`. It may not wait, because it holds memory
@@ -471,9 +447,9 @@ impl Call<'_, '_> {
     pub(super) fn without_overdue_keys(&mut self) -> Done {
         let call = self.service_call();
         let Context { service, pinned, connection, .. } = self.turn;
-        let key_time = service.published().key_time(service.now());
+        let clock = service.published().key_clock(service.now());
         let keys = self.scratch.program.instructions().map(|one| one.key);
-        let mut overdue = keys.filter(|key| is_overdue(pinned.found(key), || key_time)).peekable();
+        let mut overdue = keys.filter(|key| is_overdue(pinned.found(key), || clock)).peekable();
         if self.client.has_awaited_removal || overdue.peek().is_none() {
             return Ok(());
         }
@@ -505,14 +481,14 @@ impl Call<'_, '_> {
     fn write_found(&mut self, shape: &Shape) -> Done {
         let Context { service, pinned, out, affordable_len, .. } = self.turn;
         let program = &self.scratch.program;
-        let key_time = service.published().key_time(service.now());
+        let clock = service.published().key_clock(service.now());
         let (mut bytes, mut has_overdue, before) = (0, false, out.len());
         let bytes_max = affordable_len.saturating_sub(before).min(redis::REPLY_BYTES_MAX);
         let mut results = program.instructions().map_while(|Instruction { key, op, .. }| {
             let (Op::Get(wanted), found) = (op, pinned.found(key)) else { return None };
-            has_overdue |= is_overdue(found, || key_time);
+            has_overdue |= is_overdue(found, || clock);
             bytes += found.filter(|_| wanted == Property::Value).map_or(0, |found| found.versioned.value.len());
-            (bytes <= bytes_max).then(|| kv::property(wanted, found, key_time))
+            (bytes <= bytes_max).then(|| kv::property(wanted, found, clock))
         });
         shape.write(&mut results, &mut Writer::new(out, self.client.choices.version));
         if bytes > bytes_max {

@@ -138,9 +138,6 @@ pub(super) fn not_executed(reason: Reason) -> Halt {
         Reason::Frozen => {
             "ERR the cluster is frozen for a move back to etcd; not executed, wait or ask its administrator"
         }
-        Reason::Version => {
-            "ERR writes need feature level 4; not executed: upgrade all members, and set `cluster-level = auto` where it is `hold`"
-        }
         Reason::ResultsTooLarge => {
             "ERR the transaction could return more than 1 MiB of values, or copy more than 8 MiB; not executed, split it"
         }

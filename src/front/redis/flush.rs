@@ -80,9 +80,7 @@ impl Flush {
 
     /// The stage after the last one, or `None` if all keys are removed.
     fn next(&self, ranges: &[KeyRange]) -> Done<Option<Stage>> {
-        // A leader of 0.9.0 may hold the cluster at a feature level without ranges.
-        let needs_parts =
-            matches!(self.result, Some(ForwardResult::NotExecuted(Reason::RemovalTooLarge | Reason::Version)));
+        let needs_parts = matches!(self.result, Some(ForwardResult::NotExecuted(Reason::RemovalTooLarge)));
         Ok(match (&self.last, &self.result) {
             (Stage::Whole, _) if needs_parts => Some(Stage::Part(ranges.to_vec())),
             (Stage::Rest, _) if needs_parts => None,

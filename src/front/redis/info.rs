@@ -31,7 +31,7 @@ pub(super) fn info(call: &mut Call<'_, '_>, wanted: Arguments<'_>) -> Done {
         call.shared.settings.cpu_time.map_or([0.0; 2], |read| read().map(|time| time.as_micros() as f64 / 1e6));
     let commands = call.shared.commands.load(Ordering::Relaxed) + u64::from(call.turn.commands);
     let Deadlines { keys: expiring, mean } = published.deadlines();
-    let mean_ttl = mean.0.saturating_sub(published.key_time(call.turn.service.now()).0);
+    let mean_ttl = mean.0.saturating_sub(published.key_clock(call.turn.service.now()).key_time().0);
     // Agents divide by the number of keys, so Redis lists no empty database.
     let keyspace = match published.keys() {
         0 => String::new(),

@@ -45,6 +45,7 @@ pub struct Builder {
     changed: ChangedNodes,
     is_consistent: bool,
     level: u32,
+    has_large: bool,
     downtime_ms: u64,
     agreed: Option<Bounds>,
 }
@@ -61,6 +62,7 @@ pub struct Built {
     log: ChangeLog,
     is_consistent: bool,
     pub(crate) level: u32,
+    pub(crate) has_large: bool,
     pub(crate) downtime_ms: u64,
     /// The bounds in the snapshot, if the list has less history than that (C-99).
     pub(crate) agreed: Option<Bounds>,
@@ -102,6 +104,7 @@ impl Builder {
             changed: ChangedNodes::default(),
             is_consistent: true,
             level: features.level,
+            has_large: features.has_large,
             downtime_ms: features.downtime_ms,
             agreed: None,
         }
@@ -216,7 +219,7 @@ impl Builder {
         self.log.publish();
         let own = mem::replace(&mut self.own, Unpublished(None));
         own.as_ref().list().publish(applied.0, self.keys);
-        let Builder { keys, digest, is_consistent, level, downtime_ms, agreed, .. } = self;
+        let Builder { keys, digest, is_consistent, level, has_large, downtime_ms, agreed, .. } = self;
         Built {
             own,
             fingers: mem::take(&mut self.fingers),
@@ -228,6 +231,7 @@ impl Builder {
             log: mem::take(&mut self.log),
             is_consistent,
             level,
+            has_large,
             downtime_ms,
             agreed,
         }

@@ -32,7 +32,7 @@ pub(super) use self::memory::{Head, Memory, blocks_bytes_max};
 use base::pool::{block_bytes, charged_bytes};
 use protocol::transaction::Expiry;
 use protocol::watch::Happened;
-use protocol::{Index, SessionId};
+use protocol::{Index, LogTime, SessionId};
 
 use crate::changes::Cause;
 use crate::sync::{Alive, AtomicBool, AtomicPtr, Ordering};
@@ -67,7 +67,7 @@ pub(super) struct Version {
     /// The previous version, if a reader or a view may still need it.
     older: AtomicPtr<Version>,
     /// Length of the value. The top two bits hold the kind of [`Expiry`], whose numbers are stored after the header. The next bit is set
-    /// if a [`Jump`] follows them.
+    /// if a [`Jump`] follows them, and the one after it is [`IN_LOG_TIME`].
     value_bytes: u32,
     /// The upper half of the value's [`digest::of_bytes`], stored so that a write need not read the value that it replaces.
     value_hash: u32,
@@ -100,7 +100,9 @@ pub(super) struct NewVersion<'a> {
 const EXPIRY_SHIFT: u32 = 30;
 /// Bit position of the flag for a jump in `value_bytes`.
 const JUMP_SHIFT: u32 = 29;
-const _: () = assert!(base::limits::LARGE_VALUE_BYTES_MAX < 1 << JUMP_SHIFT && size_of::<Jump>() <= JUMP_BYTES);
+/// The flag in `value_bytes` for a deadline in log time. The length has the bits below it.
+const IN_LOG_TIME: u32 = 1 << 28;
+const _: () = assert!(base::limits::LARGE_VALUE_BYTES_MAX < IN_LOG_TIME as usize && size_of::<Jump>() <= JUMP_BYTES);
 const JUMP_BYTES: usize = 16;
 /// The charge for a tombstone.
 pub(super) const TOMBSTONE_BYTES: usize = charged_bytes(size_of::<Version>());
@@ -419,6 +421,7 @@ impl<'a> VersionRef<'a> {
         unsafe {
             match kind {
                 NAMED => Expiry::Named { lease: SessionId(*numbers), name: *numbers.add(1) },
+                _ if header.value_bytes & IN_LOG_TIME != 0 => Expiry::AtLogTime(LogTime(*numbers)),
                 _ => Expiry::from_wire(kind, *numbers).expect("written by `Memory::version`"),
             }
         }
@@ -559,6 +562,7 @@ impl<'a> VersionRef<'a> {
             return hash;
         }
         let (kind, number) = self.ends().to_wire();
+        let kind = u32::from(kind) | self.header().value_bytes & IN_LOG_TIME;
         digest::hash([hash, kind.into(), number, self.ends().lease_name()])
     }
 
@@ -648,7 +652,7 @@ impl Version {
 
     #[inline]
     fn value_len(&self) -> usize {
-        (self.value_bytes & ((1 << JUMP_SHIFT) - 1)) as usize
+        (self.value_bytes & (IN_LOG_TIME - 1)) as usize
     }
 
     #[inline]

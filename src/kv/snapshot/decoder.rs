@@ -215,8 +215,7 @@ impl Decoder {
                 VERSION_WITH_LEVEL => RECORDED_LEVEL,
                 _ => LARGE_LEVEL,
             },
-            history: None,
-            downtime_ms: 0,
+            ..Features::default()
         };
         let header = Header { features: self.features, ..read_header(fixed, identity, configuration)? };
         self.position = header.position;
@@ -259,6 +258,10 @@ impl Decoder {
         }
         if self.features.level >= protocol::downtime::DOWNTIME_LEVEL {
             self.features.downtime_ms = body.try_get_u64_le().map_err(|_| Reason::Field("downtime"))?;
+        }
+        if self.features.level >= crate::LARGE_RECORDED_LEVEL {
+            let flag = body.try_get_u8().ok().filter(|flag| *flag <= 1);
+            self.features.has_large = flag.ok_or(Reason::Field("flag for large values"))? == 1;
         }
         let table = UserTable::decode(body).ok().filter(|table| count == 1 && table.revision <= self.position.id.index);
         let users = table.and_then(|table| match table.revision {
@@ -347,6 +350,7 @@ impl Decoder {
     fn check(&self, key: &[u8], Found { versioned, ends }: Found<'_>) -> Result<(), Reason> {
         if ends != Expiry::Never && !self.features.has_expiry
             || ends.lease_name() != 0 && self.features.level < HISTORY_LEVEL
+            || matches!(ends, Expiry::AtLogTime(_)) && self.features.level < protocol::downtime::TTL_RULES_LEVEL
         {
             return Err(Reason::Field("expiry of a key"));
         }

@@ -88,6 +88,9 @@ impl Encoder {
                 if header.features.level >= protocol::downtime::DOWNTIME_LEVEL {
                     out.put_u64_le(header.features.downtime_ms);
                 }
+                if header.features.level >= crate::LARGE_RECORDED_LEVEL {
+                    out.put_u8(header.features.has_large.into());
+                }
                 table.encode(out);
             });
         }

@@ -40,7 +40,7 @@
 //! | offset | size | item, keys strictly ascending over all blocks |
 //! |---|---|---|
 //! | 0 | 4 | bytes of the key |
-//! | 4 | 4 | bytes of the value; from version 3, the two highest bits are the expiry: 0 never, 1 at a key time, 2 with a lease, 3 with a named lease (version 5) |
+//! | 4 | 4 | bytes of the value; from version 3, the two highest bits are the expiry: 0 never, 1 at a key time, 2 with a lease, 3 with a named lease (version 5); from feature level 12, the next bit puts the time of kind 1 in log time |
 //! | 8 | 8 | revision |
 //! | 16 | 8 | create revision |
 //! | 24 | 8 | version, from 1 |
@@ -59,7 +59,7 @@
 //!
 //! The login tokens follow the bounds. From version 6, the feature level of the state (4 bytes) and the roles
 //! ([`protocol::roles::Role::encode_list`]) follow the tokens. From feature level 8, the auth revision (8) comes next,
-//! and from level 11 the downtime in milliseconds (8).
+//! from level 11 the downtime in milliseconds (8), and from level 12 whether values may be large (1).
 //!
 //! | offset | size | change, in the order in which the changes were made |
 //! |---|---|---|

@@ -18,6 +18,8 @@ pub(super) const BOUNDS_BYTES: usize = 24;
 const CHANGE_HEAD_BYTES: usize = 8;
 /// Bit position of the expiry kind in the value's length field.
 const EXPIRY_SHIFT: u32 = 30;
+/// The flag in that field for a deadline in log time.
+const IN_LOG_TIME: u32 = 1 << 29;
 /// The expiry kind of a key with a named lease.
 const NAMED: u8 = 3;
 /// The kind of a change whose value is omitted.
@@ -63,8 +65,9 @@ pub(super) fn split_record(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
 pub(super) fn put_item(out: &mut Vec<u8>, Item { key, versioned }: Item<'_>, ends: Expiry) {
     let ((kind, number), name) = (ends.to_wire(), ends.lease_name());
     let kind = if name == 0 { kind } else { NAMED };
+    let clock = if matches!(ends, Expiry::AtLogTime(_)) { IN_LOG_TIME } else { 0 };
     out.put_u32_le(key.len() as u32);
-    out.put_u32_le(versioned.value.len() as u32 | u32::from(kind) << EXPIRY_SHIFT);
+    out.put_u32_le(versioned.value.len() as u32 | u32::from(kind) << EXPIRY_SHIFT | clock);
     out.put_u64_le(versioned.revision.0);
     out.put_u64_le(versioned.create_revision.0);
     out.put_u64_le(versioned.version);
@@ -135,9 +138,11 @@ impl<'a> Iterator for Items<'a> {
         let (head, rest) = self.0.split_at_checked(ITEM_HEAD_BYTES)?;
         let (key, rest) = rest.split_at_checked(LittleEndian::read_u32(head) as usize)?;
         let value_bytes = LittleEndian::read_u32(&head[4..]);
-        let (value, mut rest) = rest.split_at_checked((value_bytes & ((1 << EXPIRY_SHIFT) - 1)) as usize)?;
+        let (value, mut rest) = rest.split_at_checked((value_bytes & (IN_LOG_TIME - 1)) as usize)?;
         let mut number = || rest.split_off(..8).map(LittleEndian::read_u64);
         let ends = match (value_bytes >> EXPIRY_SHIFT) as u8 {
+            1 if value_bytes & IN_LOG_TIME != 0 => Expiry::AtLogTime(protocol::LogTime(number()?)),
+            _ if value_bytes & IN_LOG_TIME != 0 => return None,
             0 => Expiry::Never,
             NAMED => Expiry::Named {
                 lease: SessionId(number().filter(|id| *id != 0)?),

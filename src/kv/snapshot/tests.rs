@@ -448,7 +448,7 @@ fn the_downtime_is_stored_from_its_level_on_c366() {
 
 fn of_level(level: u32) -> Header {
     let history = Some(crate::Bounds { compacted: Index(5), enabled_at: Index(1), ..Default::default() });
-    Header { features: Features { level, has_expiry: true, history, downtime_ms: 0 }, ..header() }
+    Header { features: Features { level, has_expiry: true, history, ..Features::default() }, ..header() }
 }
 
 /// Returns the lengths of the two values of each change, which must consist of the bytes 7 and 6.

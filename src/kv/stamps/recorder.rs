@@ -103,6 +103,12 @@ impl Store {
         self.stamps.offset
     }
 
+    /// The clock's offset for a backup of this state. It includes an outage that was counted after the last entry with the
+    /// time, or else a restore would count that outage again (C-366).
+    pub fn backup_clock_offset(&self) -> Option<i64> {
+        self.stamps.offset.map(|offset| offset.saturating_add_unsigned(self.undated_downtime_ms))
+    }
+
     /// The last time that the history has recorded, in seconds since 1970.
     pub fn last_time(&self) -> Option<u64> {
         self.stamps.reading().map(u64::from)
@@ -148,6 +154,7 @@ impl Store {
         }
         // The entry's header cannot tell its author from a client that has not logged in.
         self.stamps.end_run();
+        self.undated_downtime_ms = 0;
         let offset = Some(unix_ms.0.wrapping_sub(log_time.0).cast_signed());
         if offset != self.stamps.offset {
             let before = self.time_at(log_time);

@@ -382,7 +382,7 @@ fn a_user_sees_the_times_of_readable_keys_and_no_authors_c152() {
     let seen = &log.revisions(ANN)[0];
     assert_eq!((seen.created, seen.changed, &seen.prefix[..]), (2, 0, &b"a/"[..]));
     log.read(ANN, |timeline| {
-        let page = timeline.differences(&Span { after, up_to, ..ALL }, LogTime(0)).expect("a page");
+        let page = timeline.differences(&Span { after, up_to, ..ALL }, Default::default()).expect("a page");
         assert!(page.has_hidden);
         assert_eq!(page.differences.iter().map(|each| each.key).collect::<Vec<_>>(), [b"a/1", b"a/2"]);
     });
@@ -422,7 +422,7 @@ fn the_pages_of_a_span_have_each_key_once_with_its_ends_and_its_latest_change_c1
     let mut pages = 0;
     while pages == 0 || span.skip > 0 {
         span.skip = log.read(ROOT, |timeline| {
-            let page = timeline.differences(&span, LogTime(0)).expect("a page");
+            let page = timeline.differences(&span, Default::default()).expect("a page");
             seen.extend(page.differences.iter().map(|each| each.key.to_vec()));
             for each in page.differences.iter().filter(|each| each.key == b"k") {
                 let values = [each.before, each.after].map(|state| state.value.expect("a value").0.value);
@@ -435,7 +435,7 @@ fn the_pages_of_a_span_have_each_key_once_with_its_ends_and_its_latest_change_c1
     assert!(pages > 1 && seen.pop() == Some(b"k".to_vec()) && seen == keys);
 
     let count = |log: &Log, span: Span<'_>| {
-        log.read(ROOT, |timeline| timeline.differences(&span, LogTime(0)).map(|page| page.differences.len()))
+        log.read(ROOT, |timeline| timeline.differences(&span, Default::default()).map(|page| page.differences.len()))
     };
     assert_eq!(count(&log, Span { skip: u64::MAX, ..span }), Ok(0));
     assert_eq!(count(&log, ALL), Err(Refusal::FutureRevision));

@@ -8,14 +8,14 @@ use std::collections::BTreeMap;
 use protocol::transaction::{
     Action, CompareTarget, Comparison, Condition, RESULTS_BYTES_MAX, RangeRead, Step, StepResult, Transaction,
 };
-use protocol::{Index, LogTime, SessionId};
+use protocol::{Index, SessionId};
 
 use super::overlay::{Copied, Draft, Held, Overlay, Value};
 use super::ranges::{RangeCounts, Walk, upper_bound};
 use super::{Keys, Paused, branch, chosen_steps};
 use crate::expiries::Expiries;
 use crate::limits;
-use crate::operations::{Found, Lifetime, Write, Written, decide};
+use crate::operations::{Found, Lifetime, TtlRules, Write, Written, decide};
 use crate::outcome::{Outcome, Refusal};
 
 /// The reason why a dry run has no result.
@@ -53,7 +53,7 @@ struct Findings {
 pub(super) struct DryRun<'s, K> {
     keys: &'s K,
     expiries: &'s Expiries,
-    key_time: LogTime,
+    rules: TtlRules,
     allowance: &'s mut u64,
     /// Remembered counts, which only a transaction without writes may use.
     pub(super) counts: Option<&'s mut RangeCounts>,
@@ -67,8 +67,8 @@ impl From<Paused> for Halt {
 }
 
 impl<'s, K: Keys> DryRun<'s, K> {
-    pub(super) fn new(keys: &'s K, expiries: &'s Expiries, key_time: LogTime, allowance: &'s mut u64) -> Self {
-        DryRun { keys, expiries, key_time, allowance, counts: None, found: Findings::default() }
+    pub(super) fn new(keys: &'s K, expiries: &'s Expiries, rules: TtlRules, allowance: &'s mut u64) -> Self {
+        DryRun { keys, expiries, rules, allowance, counts: None, found: Findings::default() }
     }
 
     /// Returns whether the conditions held, for the transaction and each nested one that runs, and the encoded results.
@@ -225,7 +225,7 @@ impl<'s, K: Keys> DryRun<'s, K> {
         let draft = overlay.get(key);
         let stored = if draft.is_none() { keys.found(key) } else { None };
         let found = draft.map_or(stored, |draft| draft.map(Draft::found));
-        let lifetime = Lifetime::of(step.lasts, self.key_time, self.expiries).ok_or(Refusal::OwnerEnded)?;
+        let lifetime = Lifetime::of(step.lasts, self.rules, self.expiries).ok_or(Refusal::OwnerEnded)?;
         let decided = match (step.action, &found) {
             (Action::Change(operation), _) => decide(&operation, lifetime, found),
             (Action::Keep { .. }, Some(found)) => {

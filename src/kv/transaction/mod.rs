@@ -165,7 +165,7 @@ impl Applying<'_> {
             self.expire_keys_of(|| transaction.keys());
             return Ok(());
         }
-        while self.expiries.first().is_some_and(|(time, _)| time <= self.key_time) {
+        while self.expiries.has_expired(self.rules.clock) {
             if *allowance == 0 {
                 return Err(Paused);
             }
@@ -175,7 +175,7 @@ impl Applying<'_> {
     }
 
     fn dry_run<'s>(&'s self, allowance: &'s mut u64) -> DryRun<'s, Self> {
-        DryRun::new(self, self.expiries, self.key_time, allowance)
+        DryRun::new(self, self.expiries, self.rules, allowance)
     }
 
     /// Applies steps after their dry run has succeeded. Readers see them at once, because they share a revision (C-19).

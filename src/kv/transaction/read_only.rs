@@ -1,11 +1,12 @@
 //! Transactions without writes, which any reader can execute (C-86).
 
+use protocol::Index;
 use protocol::transaction::Transaction;
-use protocol::{Index, LogTime};
 
 use super::dry_run::{DryRun, Halt};
 use super::{Keys, Paused, PausedRun, RangeCounts};
 use crate::expiries::Expiries;
+use crate::operations::TtlRules;
 use crate::{Found, History, Outcome, Pinned, Range, ViewPinned};
 
 struct Reading<'a> {
@@ -22,7 +23,7 @@ pub fn read<'a>(
     allowance: &mut u64,
 ) -> Result<(Outcome, Vec<u8>), Paused> {
     let (reading, no_leases) = (Reading { pinned, state }, Expiries::default());
-    let mut dry_run = DryRun::new(&reading, &no_leases, LogTime(0), allowance);
+    let mut dry_run = DryRun::new(&reading, &no_leases, TtlRules::default(), allowance);
     dry_run.counts = Some(counts);
     match dry_run.transaction(transaction, paused) {
         Ok((held, results)) => Ok((Outcome::TransactionResult { held: held[0] }, results)),

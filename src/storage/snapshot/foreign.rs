@@ -149,7 +149,7 @@ impl ForeignOutline {
                 has_expiry: true,
                 level,
                 history: Some(Bounds::default().restarted_at(index, LOG_TIME)),
-                downtime_ms: 0,
+                ..Features::default()
             },
             users,
         };

@@ -138,7 +138,11 @@ fn write_to(output: Output, header: &Header, store: &Store) -> Result<Summary, S
     let mut blocking_writer = BlockingWriter::over(output, header);
     let mut reader = store.reader();
     let pinned = reader.pin();
-    blocking_writer.stamps(store.capture_stamps().into_records())?;
+    let mut stamps = store.capture_stamps();
+    if let Some(offset) = store.backup_clock_offset() {
+        stamps.add(kv::StampRecord::Offset(offset));
+    }
+    blocking_writer.stamps(stamps.into_records())?;
     if let Some(history) = pinned.history() {
         blocking_writer.changes(history.changes().stored(header.features.level))?;
     }

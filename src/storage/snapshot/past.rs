@@ -75,7 +75,11 @@ impl Past {
 impl Backup {
     /// The leader's wall clock minus the file's key time in milliseconds, if the file has the time.
     pub fn key_time_offset(&self) -> Option<i64> {
-        self.past.stamps.offset()?.checked_sub_unsigned(self.header.features.downtime_ms)
+        self.past.stamps.offset()?.checked_sub_unsigned(self.downtime_ms())
+    }
+
+    pub fn downtime_ms(&self) -> u64 {
+        self.header.features.downtime_ms
     }
 
     /// Passes the keys in `from..to` to `visit`, as they were at a revision of [`Backup::past`].
@@ -148,10 +152,9 @@ impl Backup {
         header.identity.cluster = ClusterId(fold(header.cluster().0, &revision.0.to_le_bytes()).max(1));
         let leases: Vec<Session> = sessions.filter_map(Session::lease_without_results).collect();
         let open: BTreeSet<_> = leases.iter().map(Session::id).collect();
-        let lives = |expiry: Expiry| match expiry {
-            Expiry::At(deadline) => deadline > header.features.key_time(log_time),
-            _ => expiry.lease().is_none_or(|lease| open.contains(&lease)),
-        };
+        let clock = header.features.clock(log_time);
+        let lives =
+            |expiry: Expiry| !clock.has_passed(expiry) && expiry.lease().is_none_or(|lease| open.contains(&lease));
         let mut rewound = Rewound { revision, ended_keys: 0 };
         let mut writer = BlockingWriter::create(&self.disk, path, &header)?;
         writer.stamps(offset.map(StampRecord::Offset).into_iter())?;

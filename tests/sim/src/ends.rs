@@ -36,6 +36,8 @@ pub struct Leases {
     neglected: Vec<(Time, SessionId)>,
     /// The run has long entries. No key then gets a TTL of its own, because a removal of a range would expire it.
     has_long_entries: bool,
+    /// The cluster has a rule for each kind of TTL.
+    has_ttl_rules: bool,
 }
 
 /// Draws one of the expiring keys.
@@ -114,6 +116,7 @@ impl Leases {
             open: Vec::new(),
             late: profile.late_renewals.then(|| Random::of(profile.seed, &format!("late renewals {client}"))),
             neglected: Vec::new(),
+            has_ttl_rules: !profile.begins_at_base_level(),
             has_long_entries: profile.slice.0 > 0,
         }
     }
@@ -183,7 +186,10 @@ impl Leases {
                 && !matches!(change.action, protocol::transaction::Action::Change(Change::Remove { .. }));
             let lasts = match (self.random.below(4), lease) {
                 (0, Some(lease)) => Ttl::With(lease),
-                (1, _) if !self.has_long_entries => Ttl::For(self.random.between(1, 15_000)),
+                (1, _) if !self.has_long_entries => match self.random.between(1, 15_000) {
+                    ms if self.has_ttl_rules && ms % 2 == 0 => Ttl::CountingOutages(ms),
+                    ms => Ttl::For(ms),
+                },
                 (2, _) => Ttl::Forever,
                 _ => Ttl::AsBefore,
             };

@@ -28,8 +28,10 @@ pub struct Model {
     singles_from: Option<u64>,
     /// The expiry of each existing key that has a TTL or a lease.
     ends: BTreeMap<Vec<u8>, Expiry>,
-    /// The sum of the counted outages, by which the deadlines of keys are ahead of log time.
+    /// The sum of the counted outages, by which key time is ahead of log time.
     downtime_ms: u64,
+    /// The feature level of the last configuration.
+    level: u32,
     /// The encoded step results of each transaction, by revision.
     results: BTreeMap<u64, Vec<u8>>,
     replies: Vec<Option<Reply>>,
@@ -107,9 +109,10 @@ impl Model {
         assert_eq!(self.replies.len() as u64 + 1, id.index.0, "the model is applied in order");
         self.sessions.retain(|_, session| session.lease_ms.is_some() || !session.is_overdue(log_time.0));
         self.forget_singles(log_time.0);
-        if kind == EntryKind::Configuration
-            && Configuration::decode(&entry.body).expect("it is committed").level >= SINGLE_WRITE_LEVEL
-        {
+        if kind == EntryKind::Configuration {
+            self.level = Configuration::decode(&entry.body).expect("it is committed").level;
+        }
+        if self.level >= SINGLE_WRITE_LEVEL {
             self.singles_from.get_or_insert(id.index.0);
         }
         let reply = (kind == EntryKind::Command).then(|| {
@@ -329,8 +332,17 @@ impl Model {
     }
 
     fn expire_if_due(&mut self, revision: u64, now: u64, key: &[u8]) {
-        if matches!(self.ends.get(key), Some(Expiry::At(time)) if time.0 <= now + self.downtime_ms) {
+        if self.ends.get(key).is_some_and(|ends| self.place_if_due(*ends, now).is_some()) {
             self.remove(revision, key.to_vec());
+        }
+    }
+
+    /// The place of a deadline that has passed, in the order of removal.
+    fn place_if_due(&self, ends: Expiry, now: u64) -> Option<(u8, u64)> {
+        match ends {
+            Expiry::At(time) if time.0 <= now + self.downtime_ms => Some((0, time.0)),
+            Expiry::AtLogTime(time) if time.0 <= now => Some((1, time.0)),
+            _ => None,
         }
     }
 
@@ -348,11 +360,8 @@ impl Model {
     }
 
     fn remove_ended(&mut self, revision: u64, now: u64) {
-        let due_at = |(key, ends): (&Vec<u8>, &Expiry)| match ends {
-            Expiry::At(time) if time.0 <= now + self.downtime_ms => Some((time.0, key.clone())),
-            _ => None,
-        };
-        let mut due: Vec<(u64, Vec<u8>)> = self.ends.iter().filter_map(due_at).collect();
+        let due_at = |(key, ends): (&Vec<u8>, &Expiry)| Some((self.place_if_due(*ends, now)?, key.clone()));
+        let mut due = Vec::from_iter(self.ends.iter().filter_map(due_at));
         due.sort();
         due.truncate(limits::KEYS_EXPIRED_PER_ENTRY);
         let mut left = limits::KEYS_EXPIRED_PER_ENTRY - due.len();
@@ -436,7 +445,8 @@ impl Model {
         };
         let after = match step.lasts {
             _ if outcome == Outcome::Removed => Expiry::Never,
-            Ttl::For(ms) => Expiry::At(LogTime(now + self.downtime_ms + ms)),
+            Ttl::For(ms) if self.level >= 12 => Expiry::AtLogTime(LogTime(now + ms)),
+            Ttl::For(ms) | Ttl::CountingOutages(ms) => Expiry::At(LogTime(now + self.downtime_ms + ms)),
             Ttl::With(session) => Expiry::With(session),
             Ttl::Forever => Expiry::Never,
             _ => before,

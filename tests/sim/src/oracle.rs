@@ -425,8 +425,15 @@ impl Oracle {
     /// Checks at the end of a run that the clients' history is linearizable.
     pub fn check_history(&self) {
         let mut log = Log::default();
+        let mut level = 0;
         for Committed { entry, .. } in &self.committed {
             let index = entry.header.id.index.0;
+            if entry.header.kind == EntryKind::Configuration {
+                level = Configuration::decode(&entry.body).expect("it is committed").level;
+            }
+            if level < protocol::downtime::TTL_RULES_LEVEL {
+                log.one_ttl_rule_until = index;
+            }
             if let Some(action) = self.model.reply(index).and_then(|reply| executed(entry, reply)) {
                 log.entries.insert(index, action);
                 log.times.insert(index, entry.header.log_time.0);

@@ -239,6 +239,11 @@ impl Profile {
         }
     }
 
+    /// Whether the cluster begins at level 8, as one of version 0.10.0 does. All its TTLs then count outages.
+    pub fn begins_at_base_level(&self) -> bool {
+        self.outages && self.seed % 2 == 1
+    }
+
     /// A profile in which the TTLs of keys count long outages, while one wall clock is wrong (C-366).
     pub fn outages(seed: u64) -> Self {
         let drawn = Self::short(seed).without_damage();

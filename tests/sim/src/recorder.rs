@@ -130,6 +130,7 @@ fn step(step: transaction::Step<'_>) -> Step {
         transaction::Ttl::AsBefore => Ttl::AsBefore,
         transaction::Ttl::Forever => Ttl::Forever,
         transaction::Ttl::For(ms) => Ttl::For(ms),
+        transaction::Ttl::CountingOutages(ms) => Ttl::CountingOutages(ms),
         transaction::Ttl::With(session) => Ttl::With(session.0),
         other => unreachable!("no client asks for {other:?}"),
     };

@@ -46,6 +46,9 @@ impl World {
         self.read_peers(id, local);
         let has_faults = self.phase == Phase::Safety;
         let process = self.nodes[id as usize].process.as_mut().expect("it runs");
+        if self.profile.begins_at_base_level() {
+            process.replica.set_level_held(process.replica.store().level() == 0);
+        }
         process.memory.run(id, local, has_faults, &mut process.replica);
         process.replica.step(local, Input::Tick);
         process.connections.run_local_clients(local, id, has_faults, &mut self.oracle);

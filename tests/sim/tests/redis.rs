@@ -517,10 +517,7 @@ fn mset(count: usize) -> Vec<u8> {
 }
 
 #[test]
-fn a_call_may_have_the_size_of_an_extended_transaction_from_level_6_c260() {
-    let refusal = replies(Rig::new().send(0, &mset(300))).join("; ");
-    assert_replies(&refusal, "-ERR one command...1060368 bytes; not executed...from feature level 6...");
-
+fn a_call_may_have_the_size_of_an_extended_transaction_c260() {
     let mut cluster = MemoryCluster::new(3);
     let socket = cluster.connect(2, Protocol::Redis(Mode::Plain));
     for (count, expected) in

@@ -226,21 +226,18 @@ fn flushdb_at_a_follower_leaves_no_half_of_a_write_c70() {
     assert_eq!((first.replace('a', "z"), &*old), (last, "[]"));
 }
 
-/// A leader of 0.9.0 refuses ranges while it holds a low feature level.
 #[test]
 fn flushdb_removes_in_parts_what_the_leader_refuses_as_a_whole_c70() {
-    for reason in [Reason::RemovalTooLarge, Reason::Version] {
-        let mut rig = Rig::flushing_db0();
-        rig.range_refusal = Some(reason);
-        rig.fill("many", 20);
-        rig.check("MSET @db10 v @ v; SELECT 1; SET k v; SELECT 2", "+OK; +OK; +OK; +OK");
-        rig.fill(&"long".repeat(100), 5);
-        rig.result = Some(ForwardResult::Unknown(Reason::Deadline));
-        rig.check("FLUSHDB", "-ERR outcome unknown...");
-        rig.result = Some(ForwardResult::NotExecuted(Reason::NoSpace));
-        rig.check("FLUSHDB", "-OOM...not executed...");
-        rig.result = None;
-        rig.check("FLUSHDB; DBSIZE; SELECT 0; DBSIZE; FLUSHDB; DBSIZE", "+OK; :0; +OK; :20002; +OK; :0");
-        assert_eq!(rig.store.keys(), 1);
-    }
+    let mut rig = Rig::flushing_db0();
+    rig.range_refusal = Some(Reason::RemovalTooLarge);
+    rig.fill("many", 20);
+    rig.check("MSET @db10 v @ v; SELECT 1; SET k v; SELECT 2", "+OK; +OK; +OK; +OK");
+    rig.fill(&"long".repeat(100), 5);
+    rig.result = Some(ForwardResult::Unknown(Reason::Deadline));
+    rig.check("FLUSHDB", "-ERR outcome unknown...");
+    rig.result = Some(ForwardResult::NotExecuted(Reason::NoSpace));
+    rig.check("FLUSHDB", "-OOM...not executed...");
+    rig.result = None;
+    rig.check("FLUSHDB; DBSIZE; SELECT 0; DBSIZE; FLUSHDB; DBSIZE", "+OK; :0; +OK; :20002; +OK; :0");
+    assert_eq!(rig.store.keys(), 1);
 }

@@ -100,16 +100,12 @@ fn a_member_is_refused_at_an_uncovered_address_whatever_its_directory_c127() {
     restart(&mut deployed, "--peer-skip-client-san-verification");
     (0..2).for_each(|node| deployed.wait_until_ready(node));
 
-    // A directory of 0.4.0 lacks this file.
-    for node in 0..2 {
-        std::fs::remove_file(dir.join(format!("node-{node}/member/raftkv/checks-sources"))).expect("a marker");
-    }
     restart(&mut deployed, "");
     wait_for_line(&deployed, "(its certificate does not cover the address that it calls from");
 }
 
 #[test]
-fn a_member_does_not_start_with_an_unfit_issuer_whatever_its_directory_c126() {
+fn a_member_does_not_start_with_an_unfit_issuer_c126() {
     let mut deployed = Deployed::prepare("unfit-issuer", 1);
     let dir = deployed.cluster.dir.clone();
     let ca = Identity::ca();
@@ -119,25 +115,10 @@ fn a_member_does_not_start_with_an_unfit_issuer_whatever_its_directory_c126() {
     deployed.wait_until_ready(0);
     deployed.cluster.kill_all();
 
-    std::fs::remove_file(dir.join("node-0/member/raftkv/checks-sources")).expect("a marker");
     ca.node().install(&dir, "peer", &ca.renamed(pki::params("authority", &[])).pem);
     deployed.start(0, &flags);
     assert_eq!(deployed.cluster.wait_exit(0, super::LONG), Some(78));
     assert!(deployed.log(0).contains("issuer that is not a CA"));
-}
-
-#[test]
-fn a_directory_that_is_new_to_etcds_flags_is_marked_for_a_downgrade_c127() {
-    let mut deployed = Deployed::prepare("marked", 1);
-    deployed.start_plain("");
-    deployed.cluster.kill_all();
-    // A node with raftkv's own settings has none of these files.
-    let dir = deployed.path("node-0/member/raftkv");
-    for name in ["checks-sources", "members", "initial"] {
-        std::fs::remove_file(dir.join(name)).expect("a file");
-    }
-    deployed.start_plain("");
-    assert!(dir.join("checks-sources").exists());
 }
 
 #[test]

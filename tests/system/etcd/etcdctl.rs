@@ -46,6 +46,6 @@ fn etcdctl_writes_watches_locks_and_saves_a_snapshot_that_can_be_restored() {
     succeeded(&restore(&restored, 0, &cluster.dir.join("backup.db")));
     start_all(&mut restored);
     assert!(said(&restored, 0, "get k m") == format!("k 2 large {large}"));
-    let has_level = || Gateway::connect(&restored, 0).raw("GET /metrics", "", "").1.contains("raftkv_feature_level 8");
-    testkit::wait_for(super::LONG, "the feature level of history", || has_level().then_some(()));
+    let has_level = || Gateway::connect(&restored, 0).raw("GET /metrics", "", "").1.contains("raftkv_feature_level 12");
+    testkit::wait_for(super::LONG, "the feature level of a new cluster", || has_level().then_some(()));
 }

@@ -30,6 +30,14 @@ fn value(name: char, bytes: usize) -> String {
     text
 }
 
+/// Starts a single node whose level a large request would raise.
+fn start_at_base_level(name: &str, setup: Setup) -> Cluster {
+    let mut cluster = Cluster::prepare(name, 1, setup).begin_at_base_level();
+    start_node(&mut cluster, 0);
+    wait_until_ready(&cluster, 0);
+    cluster
+}
+
 fn level(cluster: &Cluster) -> u64 {
     cluster.status().iter().filter_map(|node| node["counters"]["feature_level"].as_u64()).max().expect("a node answers")
 }
@@ -59,7 +67,7 @@ fn version_of_backup(cluster: &Cluster, name: &str) -> u8 {
 
 #[test]
 fn the_default_limits_refuse_large_requests_at_both_ports_c260() {
-    let cluster = start("large-defaults", 1, Setup::default());
+    let cluster = start_at_base_level("large-defaults", Setup::default());
     let mut gateway = Gateway::connect(&cluster, 0);
     let large = value('a', 3 * MIB / 2 + 1);
     assert_eq!(gateway.try_call("kv/put", put("k", &large)), Err("etcdserver: request is too large".to_owned()));
@@ -72,7 +80,7 @@ fn the_default_limits_refuse_large_requests_at_both_ports_c260() {
 
 #[test]
 fn a_raised_limit_changes_no_format_and_no_native_limit_c260() {
-    let cluster = start("large-unused", 1, Setup::with_flags(&RAISED));
+    let cluster = start_at_base_level("large-unused", Setup::with_flags(&RAISED));
     Gateway::connect(&cluster, 0).put("k", &value('a', 3 * MIB / 2 - 100));
     let refusal = |bytes: usize, is_large: bool| {
         let value = value('a', bytes);
@@ -113,7 +121,7 @@ fn a_transaction_has_16384_operations_in_each_list_c260() {
     assert_eq!(replies[COUNT - 2]["response_delete_range"]["deleted"], "1");
     assert_eq!(replies[COUNT - 1]["response_put"]["prev_kv"]["value"], "dg==");
     let count = json!({ "key": b64("key/"), "range_end": b64("key0"), "count_only": true });
-    assert_eq!((&gateway.call("kv/range", count)["count"], level(&cluster)), (&json!("8192"), 9));
+    assert_eq!(gateway.call("kv/range", count)["count"], "8192");
     let too_many = gateway.try_call("kv/txn", json!({ "success": puts(COUNT + 1) }));
     assert_eq!(too_many, Err("etcdserver: too many operations in txn request".to_owned()));
 }

@@ -1,4 +1,4 @@
-//! Rolling upgrades from the last release at feature level 7, and back, while etcd clients write and watch.
+//! Rolling upgrades from the last release, and back, while etcd clients write and watch.
 
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
@@ -25,7 +25,7 @@ struct Known {
 
 #[test]
 #[ignore = "needs the last release: `.ci/upgrade` runs it"]
-fn a_cluster_at_level_7_rolls_under_load_and_the_last_release_still_makes_backups() {
+fn a_cluster_with_history_rolls_under_load_and_the_last_release_still_makes_backups() {
     let old = &releases::last_program();
     let cluster = upgrade_and_downgrade(old);
     let mut etcd = Gateway::connect(&cluster, 0);
@@ -52,7 +52,6 @@ fn a_cluster_rolls_under_etcds_flags() {
         for node in 0..3 {
             deployed.cluster.signal(node, libc::SIGTERM);
             assert_eq!(deployed.cluster.wait_exit(node, LONG), Some(0));
-            // A leader of 0.9.0 refuses to raise the level for a long login while a member is down.
             for other in [1, 2].map(|offset| (node + offset) % 3) {
                 Gateway::connect(&deployed.cluster, other).log_in("app", "p");
             }
@@ -80,7 +79,6 @@ fn upgrade_and_downgrade(old: &str) -> Cluster {
     succeed(old, &cluster, &["snapshot", "save", backup.to_str().expect("text")]);
 
     let load = Load::paced(&cluster, "native", 16);
-    assert_eq!(cluster.status()[0]["counters"]["feature_level"], 7);
     let reached = protocol::BASE_LEVEL;
     for (program, level) in [(raftkv(), "hold"), (old, "auto"), (raftkv(), "auto")] {
         for node in 0..3 {

@@ -112,6 +112,14 @@ impl Cluster {
         cluster
     }
 
+    /// Leaves a prepared cluster stopped at feature level 8, where the last release has left most clusters.
+    pub fn begin_at_base_level(mut self) -> Cluster {
+        (0..self.size).for_each(|node| self.start_node_with(node, &["--cluster-level=hold"]));
+        self.wait_for_first_entries();
+        self.kill_all();
+        self
+    }
+
     /// Sets the flags that every node gets whenever it is started after this call.
     pub fn set_flags(&mut self, flags: &[&str]) {
         self.setup.flags = Setup::with_flags(flags).flags;

@@ -8,7 +8,6 @@ mod upgrade;
 
 use std::fs::{self, File};
 use std::io::{BufWriter, Write as _};
-use std::num::NonZeroU64;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
@@ -22,7 +21,7 @@ use testkit::wait_for;
 
 use self::generated::Metrics;
 use self::keys::{Group, client, ledger};
-use crate::harness::{Cluster, Killed, Setup, raftkv, releases, succeeded, wait_until};
+use crate::harness::{Cluster, Killed, Setup, raftkv, succeeded, wait_until};
 
 const LONG: Duration = Duration::from_secs(600);
 /// Added to the memory limit, because `ulimit -d` also counts the untouched parts of the threads' stacks.
@@ -302,59 +301,6 @@ fn the_space_of_scattered_removals_is_returned_within_a_minute_c96() {
         (anonymous <= data * 13 / 10 + buffers.min(BUFFERS_MAX)).then_some([data, buffers, anonymous])
     });
     let _ = writeln!(std::io::stderr(), "MiB of data, of buffers, and in all: {:?}", sizes.map(|bytes| bytes >> 20));
-}
-
-/// The third release logs a removal that it cannot apply, and aborts again whenever it replays the entry.
-#[test]
-#[ignore = "needs release 0.3.0: `.ci/release memory-limits` runs it"]
-fn a_directory_on_which_the_third_release_aborts_starts_or_names_its_need_c99() {
-    for has_lease in [false, true] {
-        let mut cluster = Cluster::prepare("aborted", 1, Setup::default());
-        start_within(&mut cluster, 0, &releases::program("0.3.0"), 128);
-        let mut client = client(&cluster);
-        client.change_history(HistoryAction::On).expect("history can be turned on");
-        let lease = client.open_named_lease(NonZeroU64::MIN, LONG).expect("the store is empty").id;
-        let group = Group { name: 0, numbers: 0..2_000_000 };
-        assert!(!group.write(&cluster, 0, if has_lease { Ttl::Named(1) } else { Ttl::Forever }));
-        let (lease, timeout) = (lease.0.to_string(), "--timeout=5s");
-        cluster.cli(&if has_lease {
-            ["lease", "close", &lease, timeout]
-        } else {
-            ["remove", "--prefix", "key", timeout]
-        });
-        assert_ne!(cluster.wait_exit(0, LONG), Some(0));
-        start_within(&mut cluster, 0, &releases::program("0.3.0"), 128);
-        assert_ne!(cluster.wait_exit(0, LONG), Some(0));
-
-        if let Some(more_mib) = missing_mib(&mut cluster, 128) {
-            assert_eq!(missing_mib(&mut cluster, 128 + more_mib), None, "{more_mib} MiB more are enough");
-        }
-        assert_eq!(group.count(&mut keys::client(&cluster)), 0);
-    }
-}
-
-/// The fourth release lets the keys take more of the memory than this version does.
-#[test]
-#[ignore = "needs release 0.4.0: `.ci/release memory-limits` runs it"]
-fn a_directory_that_the_fourth_release_has_filled_starts_in_the_same_memory_c99() {
-    let fourth_release = releases::program("0.4.0");
-    for (mib, value_bytes) in [(128, 100), (128, 5_000), (256, 5_000), (1024, 100_000)] {
-        let mut cluster = Cluster::prepare("filled", 1, Setup::default());
-        start_within(&mut cluster, 0, &fourth_release, mib);
-        client(&cluster).change_history(HistoryAction::On).expect("history can be turned on");
-        let group = Group { name: 0, numbers: 0..2_000_000 };
-        assert!(!group.write(&cluster, value_bytes, Ttl::Forever), "the store fills up");
-        let keys = group.count(&mut client(&cluster));
-        // The log then has updates of a full store to replay.
-        Group { name: 0, numbers: 0..keys / 4 }.write(&cluster, value_bytes, Ttl::Forever);
-        cluster.kill(0);
-
-        assert_eq!(missing_mib(&mut cluster, mib), None, "{mib} MiB, values of {value_bytes} bytes");
-        let mut client = client(&cluster);
-        assert_eq!(group.count(&mut client), keys);
-        group.remove(&mut client);
-        assert!(Group { name: 1, numbers: 0..keys / 2 }.write(&cluster, value_bytes, Ttl::Forever));
-    }
 }
 
 /// Starts the only node. Returns the memory that it asks for, unless it serves.

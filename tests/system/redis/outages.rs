@@ -18,13 +18,15 @@ fn record(cluster: &Cluster, node: usize) -> ClockRecord {
     wait_for(TIMEOUT, "the file `clock`", || clock_record::read(&Disk::real(), &cluster.data(node)))
 }
 
+fn age(cluster: &Cluster, node: usize, hours: i64) {
+    let stored = record(cluster, node);
+    let aged = ClockRecord { own_offset: stored.own_offset - hours * HOUR_MS, ..stored };
+    clock_record::write(&Disk::real(), &cluster.data(node), aged).expect("it is written");
+}
+
 /// Starts each node as if its wall clock had advanced by so many hours.
 fn start_after(cluster: &mut Cluster, hours: &[i64]) -> Resp {
-    for (node, hours) in hours.iter().enumerate() {
-        let stored = record(cluster, node);
-        let aged = ClockRecord { own_offset: stored.own_offset - hours * HOUR_MS, ..stored };
-        clock_record::write(&Disk::real(), &cluster.data(node), aged).expect("it is written");
-    }
+    hours.iter().enumerate().for_each(|(node, hours)| age(cluster, node, *hours));
     (0..hours.len()).for_each(|node| start_node(cluster, node));
     cluster.wait_for_leader();
     Resp::connect(cluster.ports.redis(0))
@@ -101,4 +103,52 @@ fn a_restore_counts_from_the_time_of_the_backup_c366() {
     redis.check("EXISTS token", ":0");
     assert_ttl(&mut redis, "session", 5_400);
     assert!(cluster.ok(&["export", "--backup", &backup]).contains("token"));
+}
+
+#[test]
+fn a_wrong_clock_ends_no_native_ttl_also_after_a_rename_an_undo_and_a_restore_c366() {
+    let mut cluster = with_two_keys("redis-outage-native", 1);
+    cluster.succeed("history on");
+    for key in ["native", "undone", "renamed", "from-backup"] {
+        cluster.succeed(&format!("put {key} 1 --ttl 30m"));
+    }
+    let mut redis = Resp::connect(cluster.ports.redis(0));
+    redis.check("RENAME renamed moved; SET native 2 KEEPTTL; SET undone-redis 1 EX 1800", "+OK; +OK; +OK");
+    let [backup, plan] = ["backup", "plan"].map(|name| cluster.dir.join(name).display().to_string());
+    cluster.ok(&["snapshot", "save", &backup]);
+    redis.check("DEL from-backup; DEL undone undone-redis", ":1; :2");
+    cluster.succeed(&format!("undo --prefix undone --yes --plan {plan}"));
+    cluster.succeed(&format!("undo --prefix from-backup --from {backup} --leased --yes --plan {plan}"));
+    redis.check("EXISTS undone-redis", ":1");
+    let assert_only_native_keys_are_left = |mut redis: Resp| {
+        redis.check("EXISTS token undone-redis", ":0");
+        ["native", "undone", "moved", "from-backup"].into_iter().for_each(|key| assert_ttl(&mut redis, key, 1_800));
+        let now = SystemTime::UNIX_EPOCH.elapsed().expect("it is after 1970").as_secs();
+        let end: u64 = redis.ask("EXPIRETIME native").trim_start_matches(':').parse().expect("a number");
+        assert!(end.abs_diff(now + 1_800) < 120, "{end} at {now}");
+    };
+    cluster.stop(0, TIMEOUT);
+    assert_only_native_keys_are_left(start_after(&mut cluster, &[2]));
+
+    cluster.stop(0, TIMEOUT);
+    std::fs::remove_dir_all(cluster.data(0)).expect("it is there");
+    let data = cluster.data(0).display().to_string();
+    cluster.ok(&["snapshot", "restore", &backup, "--data", &data, "--id", "0", "--peers", &cluster.peers()]);
+    assert_only_native_keys_are_left(start_after(&mut cluster, &[2]));
+}
+
+#[test]
+fn a_majority_counts_an_outage_without_the_node_that_has_the_redis_port_c366() {
+    let mut cluster = Cluster::prepare("redis-outage-absent-port", 3, crate::harness::Setup::with_flags(WAIT));
+    (0..2).for_each(|node| cluster.start_node(node));
+    start_node(&mut cluster, 2);
+    cluster.wait_for_leader();
+    Resp::connect(cluster.ports.redis(2)).check("SET token 1 EX 1800", "+OK");
+    (0..2).for_each(|node| _ = record(&cluster, node));
+    cluster.kill_all();
+    for node in 0..2 {
+        age(&cluster, node, 1);
+        cluster.start_node(node);
+    }
+    assert_eq!(cluster.cli(&["--timeout=60s", "get", "token"]).status.code(), Some(3));
 }

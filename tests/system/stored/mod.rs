@@ -29,6 +29,8 @@ use crate::harness::{Cluster, LONG, Setup, releases, succeeded, wait_until};
 use crate::pair::{self, Pair};
 
 const PASSWORD: &str = "a-long-enough-password";
+/// The time since a recording counts as an outage, which the keys must outlast.
+const TTL_SECONDS: u64 = 50 * 365 * 86_400;
 /// A pair stores this address, so a test cannot choose a free one. It is outside the range of `Ports`.
 const WITNESS_ADDRESS: &str = "127.0.0.1:19099";
 
@@ -36,7 +38,7 @@ const WITNESS_ADDRESS: &str = "127.0.0.1:19099";
 struct Expected {
     level: u32,
     keys: BTreeMap<String, String>,
-    /// The keys with a TTL of a day.
+    /// The keys with a TTL. It is a day up to 0.9.0, and then [`TTL_SECONDS`].
     expiring: Vec<String>,
     /// The id of each lease, by the key that it owns.
     leases: BTreeMap<String, String>,
@@ -112,7 +114,7 @@ fn check_running(cluster: &Cluster, expected: &Expected) {
     let mut redis = Resp::connect(cluster.ports.redis(0));
     for key in &expected.expiring {
         let left = redis.ask(&format!("TTL {key}"));
-        assert!(left[1..].parse().is_ok_and(|seconds| (1..=86_400).contains(&seconds)), "{key}: {left}");
+        assert!(left[1..].parse().is_ok_and(|seconds| (1..=TTL_SECONDS).contains(&seconds)), "{key}: {left}");
     }
     for (key, lease) in &expected.leases {
         cluster.succeed(&format!("lease close {lease}"));
@@ -138,8 +140,11 @@ fn open_cluster(name: &str) {
     }
     check_running(&cluster, &expected);
     cluster.succeed("verify");
-    let level = expected.level.max(protocol::BASE_LEVEL);
+    // A log that records no level is taken for that of a new cluster.
+    let level = if expected.level == 0 { protocol::FEATURE_LEVEL } else { expected.level.max(protocol::BASE_LEVEL) };
     assert!(cluster.status().iter().all(|node| node["counters"]["feature_level"] == level), "{:?}", cluster.status());
+    cluster.succeed("upgrade finish");
+    cluster.succeed("verify");
 
     cluster.kill_all();
     std::fs::remove_dir_all(cluster.data(0)).expect("it is there");
@@ -176,10 +181,10 @@ fn open_deployed(name: &str) {
     etcd.put("new", "1");
 }
 
-#[test]
-fn a_pair_of_0_9_0_opens_with_its_bucket_and_fails_over() {
-    let mut pair = Pair::prepare("stored-pair", 2, &[], start_witness());
-    let expected = unpack("0.9.0-pair", &pair);
+/// A pair with its bucket, which must still fail over.
+fn open_pair(name: &str) {
+    let mut pair = Pair::prepare(&format!("stored-{name}"), 2, &[], start_witness());
+    let expected = unpack(name, &pair);
     pair.store.set_objects(expected.objects.iter().map(|(name, text)| (name.clone(), text.clone().into())).collect());
     (0..2).for_each(|node| start_with_ports(&mut pair, node, &expected));
     wait_until_moved(&pair);
@@ -217,6 +222,10 @@ recordings! {
     data_of_0_9_0_opens_at_level_0: open_cluster("0.9.0-level-0"),
     data_of_0_9_0_opens_at_level_3: open_cluster("0.9.0-level-3"),
     data_of_0_9_0_opens_at_level_7: open_cluster("0.9.0-level-7"),
+    a_pair_of_0_9_0_opens_with_its_bucket_and_fails_over: open_pair("0.9.0-pair"),
+    data_of_0_10_0_opens: open_cluster("0.10.0"),
+    data_of_0_10_0_opens_under_etcds_flags: open_deployed("0.10.0-etcd"),
+    a_pair_of_0_10_0_opens_with_its_bucket_and_fails_over: open_pair("0.10.0-pair"),
 }
 
 #[test]

@@ -29,7 +29,8 @@ fn record() {
         (None, "0.2.0") => 4,
         (None, "0.3.0") => 6,
         (None, "0.4.0" | "0.5.0" | "0.6.0") => 7,
-        (None, _) => 9,
+        (None, "0.7.0" | "0.8.0" | "0.9.0") => 9,
+        (None, _) => 11,
     };
     match variant {
         "etcd" => record_deployed(&name, version),
@@ -167,11 +168,25 @@ impl<'a> Recorder<'a> {
 
     fn write_around_snapshots(&mut self) {
         self.write("snapshot");
+        self.count_outage();
         for node in 0..self.cluster.size {
             let taken = self.command(&self.cluster.ports.client(node), "snapshot take").output().expect("it runs");
             succeeded(&taken);
         }
         self.write("log");
+        self.count_outage();
+    }
+
+    /// From level 11, stops all nodes for long enough that the TTLs count it.
+    fn count_outage(&mut self) {
+        if self.expected.level < 11 {
+            return;
+        }
+        self.cluster.kill_all();
+        let stopped = std::time::Instant::now();
+        wait_until(LONG, "the outage is long enough", || stopped.elapsed().as_secs() >= 6);
+        (0..self.cluster.size).for_each(|node| self.start_node(node));
+        self.ok("get snapshot/plain");
     }
 
     /// Uses each feature of the level once, on keys that begin with `part`, and waits until all nodes have them.
@@ -206,7 +221,7 @@ impl<'a> Recorder<'a> {
 
     fn write_with_expiry(&mut self, part: &str) {
         let [expiring, leased] = ["expiring", "leased"].map(|key| format!("{part}/{key}"));
-        self.set("put --ttl=24h", &expiring, "1");
+        self.set(&format!("put --ttl={TTL_SECONDS}s"), &expiring, "1");
         self.expected.expiring.push(expiring);
         let (command, flag) = if self.version == "0.2.0" { ("session", "owner") } else { ("lease", "lease") };
         let lease = self.ok(&format!("{command} open --ttl=1h"));

@@ -43,6 +43,7 @@ pub use args::{ClientCommand, Globals, Output};
 use backup::snapshot;
 pub use backup::snapshot::{SaveArgs, SnapshotCheck, TakeArgs, WholeSnapshot};
 pub use backup::{ArchiveArgs, ReadBackup, ReaderRequest, S3Args};
+pub use cluster::upgrade::UpgradeVerb;
 pub use cluster::witness::WitnessVerb;
 use cluster::{log_level, member, status, verify};
 pub use connection::etcdctl::{EtcdTarget, EtcdctlArgs};
@@ -250,6 +251,7 @@ fn ask(client: &mut Client, command: ClientCommand, globals: &Globals) -> Result
         ClientCommand::Log(verb) => log_level::run(client, globals, &verb, globals.endpoints.is_empty()),
         ClientCommand::Member(verb) => member::run(client, globals, &verb, globals.endpoints.is_empty()),
         ClientCommand::Witness(verb) => cluster::witness::run(client, globals, &verb),
+        ClientCommand::Upgrade(verb) => cluster::upgrade::run(client, globals, &verb),
         ClientCommand::Role(verb) => role::run(client, globals, &verb),
         ClientCommand::User(verb) => user::run(client, globals, &verb),
         ClientCommand::Dev(_)

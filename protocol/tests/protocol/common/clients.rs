@@ -296,7 +296,7 @@ prop_compose! {
             notes,
             counters,
             build: Build { version: build.0, commit: build.1, formats: build.2 },
-            causes: Some(causes),
+            causes,
         }
     }
 }

@@ -307,11 +307,6 @@ pub(super) fn replies() -> Vec<Described> {
         ("page_last", "An empty last page.", found(42, last_page)),
         ("node_status", "A leader's status.", found(50, ReplyBody::Status(Box::new(node_status())))),
         (
-            "node_status_with_build",
-            "The same from a node that names its program.",
-            found(50, ReplyBody::Status(Box::new(with_build()))),
-        ),
-        (
             "node_status_with_causes",
             "The same with two notes and their causes.",
             found(50, ReplyBody::Status(Box::new(with_causes()))),
@@ -354,6 +349,7 @@ pub(super) fn node_status() -> NodeStatus {
         client_address: member.client_address,
         peer_address: member.peer_address,
     };
+    let formats = [("protocol", 1), ("log", 1), ("meta", 1), ("snapshot", 1)];
     NodeStatus {
         id: NodeId(0),
         name: "zero".to_owned(),
@@ -369,19 +365,13 @@ pub(super) fn node_status() -> NodeStatus {
         members: members([0; 3]).into_iter().map(member).collect(),
         notes: vec!["node 2 is not connected".to_owned()],
         counters: vec![("puts".to_owned(), 30), ("gets".to_owned(), 7)],
-        build: Build::default(),
-        causes: None,
+        build: Build {
+            version: "0.1.0".to_owned(),
+            commit: "0123456789ab".to_owned(),
+            formats: formats.map(|(name, version)| (name.to_owned(), version)).to_vec(),
+        },
+        causes: Vec::new(),
     }
-}
-
-pub(super) fn with_build() -> NodeStatus {
-    let formats = [("protocol", 1), ("log", 1), ("meta", 1), ("snapshot", 1)];
-    let build = Build {
-        version: "0.1.0".to_owned(),
-        commit: "0123456789ab".to_owned(),
-        formats: formats.map(|(name, version)| (name.to_owned(), version)).to_vec(),
-    };
-    NodeStatus { build, ..node_status() }
 }
 
 fn with_causes() -> NodeStatus {
@@ -391,7 +381,7 @@ fn with_causes() -> NodeStatus {
         (1, FindingCause::Refuses(PeerRefusal { peer: NodeId(2), span: RefusalSpan::Indefinite, why_at: 16 })),
         (1, FindingCause::Advises { advice: Advice::ReplaceMember, at: 31 }),
     ];
-    NodeStatus { notes: notes.map(str::to_owned).into(), causes: Some(causes), ..with_build() }
+    NodeStatus { notes: notes.map(str::to_owned).into(), causes, ..node_status() }
 }
 
 pub(super) fn peer_messages() -> Vec<Described> {

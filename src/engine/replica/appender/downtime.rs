@@ -1,4 +1,4 @@
-//! Makes the TTLs of keys count an outage, in a cluster with a Redis port (C-366).
+//! Makes the deadlines in key time count an outage, in a cluster with a Redis port (C-366).
 //!
 //! Log time stands still without a leader. Each node therefore notes the key time of the last entry with the time, and
 //! lets its own clock run on from there. That is its [`Estimate`]. A leader whose estimate is seconds ahead of the key
@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 
 use base::time::{Span, Time};
 use protocol::command::Command;
-use protocol::downtime::{ClockReport, DOWNTIME_LEVEL, Estimate, NO_OFFSET};
+use protocol::downtime::{ClockReport, DOWNTIME_LEVEL, Estimate, NO_OFFSET, TTL_RULES_LEVEL};
 use protocol::format::{Hello, Member};
 use protocol::{EntryId, EntryKind, Index, LogTime, NodeId, Term};
 use raft::Proposal;
@@ -36,7 +36,7 @@ const MARGIN_MS: u64 = 500;
 const _: () = assert!(CLOCK_OFFSET_ERROR_MS_MAX + RECORD_ERROR_MS_MAX < MARGIN_MS);
 /// A leader logs the time this often, so that the rates of the nodes' clocks add no further error.
 const SAMPLE_AGE_MAX: Span = Span::secs(60);
-/// The longest time for which a leader waits for answers, for members and for the feature level.
+/// The longest time for which a leader waits for answers and for members.
 const SURVEY_TIME_MAX: Span = Span::secs(2);
 /// For this long after one node has connected, others are expected to follow.
 const GATHERING_TIME: Span = Span::secs(5);
@@ -94,18 +94,21 @@ impl LogRules {
         self.downtime.stored = record;
     }
 
-    pub fn note_start_of_log(&mut self, last: EntryId) {
+    /// Notes that this process has become a member, with this end of the log.
+    pub fn note_start(&mut self, now: Time, last: EntryId) {
         self.downtime.replayed = last;
+        self.upgrade.started = now;
     }
 
     /// Lets a new peer know of the Redis port, because a node without one may lead.
     pub fn connected(&mut self, now: Time, hello: &Hello, effects: &mut Effects) {
         self.clock.want_offset_logged();
+        self.upgrade.connected(now, hello);
         self.downtime.last_connection = now;
         if let Some(survey) = &mut self.downtime.survey {
             survey.answers.remove(&hello.node);
         }
-        if self.downtime.is_counted && hello.feature_level >= DOWNTIME_LEVEL {
+        if self.downtime.is_counted {
             effects.send_control(hello.node, Control::Clock(ClockReport::default()));
         }
     }
@@ -144,10 +147,14 @@ impl Appender<'_> {
     #[inline]
     pub fn keep_estimate(&mut self, now: Time, effects: &mut Effects) {
         let LogRules { clock, downtime, .. } = &mut *self.rules;
+        // The node with the Redis port may be the one that has not returned. Counting cannot harm the TTLs of other
+        // ports any more, once those are in log time.
+        let has_counted_before = downtime.stored.is_some_and(|stored| stored.logged_offset != NO_OFFSET);
+        downtime.is_counted |= has_counted_before && self.store.level() >= TTL_RULES_LEVEL;
         // An entry of an earlier term may have waited through the outage.
         let logged = clock.take_logged().filter(|(id, _)| id.term == self.raft.term() && *id > downtime.replayed);
         if let Some(((_, log_time), logged_offset)) = logged.zip(clock.offset()) {
-            downtime.sample = Some((now, Estimate { key_time: self.store.key_time(log_time), logged_offset }));
+            downtime.sample = Some((now, Estimate { key_time: self.store.clock(log_time).key_time(), logged_offset }));
             downtime.led_until = now;
         }
         if self.raft.leader().is_some() && !downtime.was_interrupted(now) {
@@ -187,7 +194,7 @@ impl Appender<'_> {
 
     /// Leader only: how far this node's estimate is ahead of the key time, if that is an outage.
     fn own_outage_ms(&self, now: Time) -> Option<u64> {
-        let key_time = self.store.key_time(self.raft.log_time(now)?);
+        let key_time = self.store.clock(self.raft.log_time(now)?).key_time();
         if !self.rules.downtime.was_interrupted(now) || self.rules.is_read_only || self.has_time_entry_in_flight() {
             return None;
         }
@@ -229,7 +236,7 @@ impl Appender<'_> {
     }
 
     fn decide(&mut self, now: Time, own_ms: u64, effects: &mut Effects) -> Decision {
-        if self.store.next_deadline().is_none() {
+        if !self.store.has_deadlines_in_key_time() {
             return Decision::Leave(None);
         }
         if self.is_held_below(DOWNTIME_LEVEL) {
@@ -248,27 +255,22 @@ impl Appender<'_> {
 
         let configuration = raft.configuration();
         let is_other = |member: &&Member| member.id != formation.id();
-        let takes_part = |member: &&Member| formation.level_of(member) >= Some(DOWNTIME_LEVEL);
-        for voter in configuration.voters.iter().filter(is_other).filter(takes_part) {
+        for voter in configuration.voters.iter().filter(is_other).filter(|voter| formation.is_disk_connected(voter)) {
             survey.answers.entry(voter.id).or_insert_with(|| {
                 effects.send_control(voter.id, Control::Clock(ClockReport { is_request: true, estimate: None }));
                 None
             });
         }
-        let key_time = store.key_time(raft.log_time(now).expect("this node leads"));
+        let key_time = store.clock(raft.log_time(now).expect("this node leads")).key_time();
         let confirmed_ms =
             survey.confirmed_ms(now, Estimate { key_time, logged_offset }, configuration.voters.len() / 2);
         let ms = confirmed_ms.min(own_ms);
 
-        let has_level = configuration.level.max(store.level()) >= DOWNTIME_LEVEL;
-        let may_have_level = has_level || configuration.members().filter(is_other).all(|member| takes_part(&member));
         let may_wait = now < survey.until;
         let lacks_member = configuration.members().filter(is_other).any(|member| !formation.is_disk_connected(member));
         let expects_member = lacks_member && is_gathering;
         let expects_answer = survey.answers.values().any(Option::is_none);
-        if !may_have_level && !(may_wait && expects_member) {
-            Decision::Leave(Some("counting it needs feature level 11, for which all members must be up and upgraded"))
-        } else if may_wait && may_have_level && ms >= OUTAGE_MS_MIN {
+        if may_wait && ms >= OUTAGE_MS_MIN {
             Decision::Count { ms: ms - MARGIN_MS }
         } else if may_wait && (expects_member || expects_answer) {
             Decision::Wait

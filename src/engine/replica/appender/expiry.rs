@@ -144,7 +144,7 @@ fn allowed_silence_ms(store: &Store, last: LogTime) -> u64 {
 
 impl LogRules {
     pub fn next_deadline(&self) -> Time {
-        self.expiry.next.min(self.end_of_survey())
+        self.expiry.next.min(self.end_of_survey()).min(self.upgrade.next)
     }
 
     /// Leader: whether the last entry that logs the time has yet to reach this node's disk.

@@ -17,6 +17,7 @@ use raft::Raft;
 use self::clock::Clock;
 use self::downtime::Downtime;
 use self::expiry::ExpirySchedule;
+use self::feature_level::Upgrade;
 use super::formation::Formation;
 use super::states::MemberStates;
 
@@ -32,6 +33,7 @@ pub struct LogRules {
     clock: Clock,
     downtime: Downtime,
     expiry: ExpirySchedule,
+    upgrade: Upgrade,
 }
 
 /// Raft, borrowed together with what decides whether its log may take an entry.

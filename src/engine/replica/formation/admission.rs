@@ -3,7 +3,7 @@
 //!
 //! | has a cluster | refused if | otherwise |
 //! |---|---|---|
-//! | | the peer is older than version 0.9.0 | |
+//! | | the peer is older than version 0.10.0 | |
 //! | | this node has no id yet | |
 //! | both | the clusters differ | |
 //! | this node | the peer is known by its URL, and is no member, no former one, and in no member's place | |

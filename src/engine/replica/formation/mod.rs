@@ -447,11 +447,6 @@ impl Formation {
         (hello.incarnation == member.incarnation).then_some(hello.feature_level)
     }
 
-    /// The highest feature level that a connected node supports.
-    pub(super) fn announced_level(&self, id: NodeId) -> Option<u32> {
-        self.links.get(&id).map(|link| link.hello.feature_level)
-    }
-
     pub(super) fn is_connected(&self, id: NodeId) -> bool {
         self.links.contains_key(&id)
     }

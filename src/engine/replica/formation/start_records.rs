@@ -46,8 +46,7 @@ impl StartRecords {
         }
     }
 
-    /// Replaces a member's record. Pass `None` if the member's software keeps no start history; its next start is then
-    /// not checked.
+    /// Replaces a member's record. Pass `None` if the member has no start history. Its next start is then not checked.
     pub(super) fn record(&mut self, node: NodeId, seen: Option<Seen>, configuration: &Configuration) {
         if seen == self.seen.iter().find(|seen| seen.node == node).copied() {
             return;

@@ -135,6 +135,8 @@ pub enum MemberChange {
         /// The member, with its new addresses.
         member: Member,
     },
+    /// Raises the feature level to the highest that this version supports.
+    RaiseLevel,
 }
 
 impl From<protocol::members::MemberChange<'_>> for Change {
@@ -154,6 +156,7 @@ impl From<protocol::members::MemberChange<'_>> for Change {
                 MemberChange::Move { member: member(client_address, peer_address) }
             }
             MemberAction::Promote => MemberChange::Promote { node, incarnation },
+            MemberAction::RaiseLevel => MemberChange::RaiseLevel,
             _ => MemberChange::Remove { node, incarnation },
         };
         Change { change, is_rehearsal }

@@ -270,7 +270,9 @@ pub enum NotChanged {
     Busy,
     /// The change needs a higher feature level, and the leader has `cluster-level = hold`.
     LevelHeld,
-    /// The new disk would not know of the read-only mode (C-314).
+    /// The change needs a higher feature level, and this member runs an older version or is not connected.
+    NotUpgraded(NodeId),
+    /// The cluster is read-only, which a new disk would not know (C-314).
     ReadOnly,
     /// A majority of the resulting voters is not connected and up to date.
     NoQuorum,

@@ -324,6 +324,7 @@ impl Member {
         let mut appender = appender!(&mut self.raft, local);
         let last = appender.raft.last();
         appender.ensure_base_level(now);
+        appender.raise_level_if_due(now);
         effects.more |= appender.raft.last() != last;
         effects.more |= appender.remove_expired_if_due(now);
         effects.more |= appender.date_history_if_due(now);

@@ -68,7 +68,7 @@ impl Member {
         assert_eq!(applied.id.index, local.store.applied(), "the state machine is where the snapshot ends");
         let mut raft = Raft::new(now, local.settings.raft(identity), recovered);
         raft.set_wall_clock(local.rules.clock().wall(now));
-        local.rules.note_start_of_log(raft.last());
+        local.rules.note_start(now, raft.last());
         local.published.set_downtime(local.store.downtime_ms());
         if let Some(file) = newest {
             raft.snapshot_taken(applied, file.bytes);

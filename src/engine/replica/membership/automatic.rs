@@ -128,5 +128,6 @@ pub fn describe(change: &MemberChange, current: &Configuration) -> String {
             format!("node {id} has moved to {client_address}/{peer_address}")
         }
         MemberChange::Remove { node, .. } => format!("removing node {node}"),
+        MemberChange::RaiseLevel => "raising the feature level".to_owned(),
     }
 }

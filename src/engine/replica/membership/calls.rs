@@ -294,9 +294,8 @@ fn call_error(why: NotChanged) -> CallError {
     match why {
         NotChanged::NotLeader(_) | NotChanged::Forming => CallError::NoLeader,
         NotChanged::NoMember | NotChanged::OtherDisk | NotChanged::Removed => CallError::NotFound,
-        NotChanged::IsHere | NotChanged::Busy | NotChanged::ReadOnly => CallError::Busy,
-        NotChanged::LevelHeld => CallError::Version,
-        NotChanged::NoQuorum => CallError::Unhealthy,
+        NotChanged::IsHere | NotChanged::Busy | NotChanged::ReadOnly | NotChanged::LevelHeld => CallError::Busy,
+        NotChanged::NoQuorum | NotChanged::NotUpgraded(_) => CallError::Unhealthy,
         NotChanged::Taken(_) => CallError::UrlsTaken,
         NotChanged::Behind => CallError::NotInSync,
         NotChanged::TooMany => CallError::TooManyMembers,
@@ -327,7 +326,7 @@ fn serve_call(
     let appended = match step {
         Step::Nothing => Ok(None),
         Step::Append(next) => {
-            check_membership(&next, appender).and_then(|()| append_membership(now, next, appender.raft)).map(Some)
+            check_membership(&next, appender).and_then(|()| append_membership(now, next, appender)).map(Some)
         }
         Step::Change(_) if disks.must_await_check(now, appender.raft) => Err(NotChanged::Busy),
         Step::Change(MemberChange::Remove { node, .. }) if node == appender.formation.id() => {

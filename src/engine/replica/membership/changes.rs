@@ -41,6 +41,14 @@ pub fn change_members(
     {
         return Err(NotChanged::Behind);
     }
+    if change.change == MemberChange::RaiseLevel {
+        if appender.rules.is_read_only() {
+            return Err(NotChanged::ReadOnly);
+        }
+        if let Some(member) = appender.member_without_newest_level() {
+            return Err(NotChanged::NotUpgraded(member));
+        }
+    }
     let stays = next.is_voter(appender.formation.id()) && next.names(appender.formation.id(), settings.incarnation);
     if !stays {
         return Err(NotChanged::LeadsAlone);
@@ -52,7 +60,7 @@ pub fn change_members(
     if change.is_rehearsal {
         return Ok(None);
     }
-    append_membership(now, next, appender.raft).map(Some)
+    append_membership(now, next, appender).map(Some)
 }
 
 /// Checks that all members can store `next`.
@@ -69,8 +77,8 @@ pub fn check_membership(next: &Configuration, appender: &Appender<'_>) -> Result
     Ok(())
 }
 
-pub fn append_membership(now: Time, next: Configuration, raft: &mut Raft) -> Result<EntryId, NotChanged> {
-    raft.change(now, next).map_err(|refused| match refused {
+pub fn append_membership(now: Time, next: Configuration, appender: &mut Appender<'_>) -> Result<EntryId, NotChanged> {
+    appender.change(now, next).map_err(|refused| match refused {
         ChangeRefused::NotLeader { leader } => NotChanged::NotLeader(leader),
         // The leader disarms the pair for the next attempt, if both members work.
         ChangeRefused::Busy | ChangeRefused::Armed => NotChanged::Busy,
@@ -160,6 +168,8 @@ pub fn changed(current: &Configuration, change: &MemberChange) -> Result<Option<
             }
             roster::drop_outdated_urls(&mut next, member.id);
         }
+        MemberChange::RaiseLevel if current.level >= protocol::FEATURE_LEVEL => return Ok(None),
+        MemberChange::RaiseLevel => next.level = protocol::FEATURE_LEVEL,
     }
     match next.places() {
         0 => Err(NotChanged::NoQuorum),

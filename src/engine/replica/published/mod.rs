@@ -25,6 +25,7 @@ use kv::sessions::SessionCounts;
 use kv::{ChangeCounts, Deadlines};
 use protocol::configuration::Configuration;
 use protocol::disk::{DiskReport, MemberVolume};
+use protocol::downtime::KeyClock;
 use protocol::downtime::NO_OFFSET;
 use protocol::format::Member;
 use protocol::history::HistoryStatus;
@@ -108,6 +109,8 @@ pub(crate) struct Names {
     pub(crate) refusals: Vec<(Time, Finding)>,
     /// Nodes whose new data directory will replace a lost one, each with the time of replacement.
     pub(crate) replacements: Vec<(Waiting, Time)>,
+    /// When this node would end the way back to the previous version, if it led.
+    pub(crate) level_rises_at: Option<Time>,
     pub(crate) findings: Vec<Finding>,
     /// The reason why this node is not a working member, unless it only waits for the nodes in its `peers` setting.
     pub(crate) why_not_formed: Option<String>,
@@ -325,9 +328,9 @@ impl Published {
         LogTime(self.log_time.load(Ordering::Relaxed).saturating_add(since.as_millis()))
     }
 
-    /// An estimate of the time in which keys have their deadlines (C-366).
-    pub fn key_time(&self, now: Time) -> LogTime {
-        self.log_time(now).with_downtime(self.downtime_ms())
+    /// An estimate of the clocks on which keys have their deadlines (C-366).
+    pub fn key_clock(&self, now: Time) -> KeyClock {
+        KeyClock { log_time: self.log_time(now), downtime_ms: self.downtime_ms() }
     }
 
     pub fn downtime_ms(&self) -> u64 {
@@ -637,6 +640,17 @@ impl Published {
         let replacements = names.replacements.iter().filter(|(waiting, _)| waiting.is_current(now));
         for (waiting, due) in replacements {
             find(Kind::Replacement, &countdown(waiting.member.id, due.since(now)));
+        }
+        if let Some(due) = names.level_rises_at.filter(|_| self.role() == Role::Leader) {
+            let when = match due.since(now).as_millis().div_ceil(3_600_000) {
+                0 => "once all members are connected".to_owned(),
+                hours => format!("within {hours} h"),
+            };
+            let level = protocol::FEATURE_LEVEL;
+            find(
+                Kind::LevelRises,
+                &format!("the feature level rises to {level} {when}, which ends the way back to older versions"),
+            );
         }
         if let Some(since) = self.leaderless_since().filter(|_| self.cluster().0 != 0) {
             find(Kind::NoLeader, &format!("no leader for {:.1} s", now.since(since).as_millis() as f64 / 1e3));

@@ -6,7 +6,7 @@
 //! Completion::Relayed <-- queue <--FORWARD_REPLY, or a call-- its result
 //! ```
 //!
-//! From feature level 6 on, a write without a session carries a *tag* in its entry. The node finds out what became of
+//! A write without a session carries a *tag* in its entry. The node finds out what became of
 //! such a write by applying the log, even if the leader never answers (C-89).
 //!
 //! A native client that cannot reach the leader has its writes forwarded too, but as single [`attempts`].
@@ -23,8 +23,7 @@ use base::time::{Span, Time};
 use bytes::Bytes;
 use kv::Executed;
 use protocol::command::Command;
-use protocol::forward::{ForwardResult, NATIVE_FORWARDING_LEVEL, Write};
-use protocol::history::HISTORY_LEVEL;
+use protocol::forward::{ForwardResult, Write};
 use protocol::message::{Envelope, Message};
 use protocol::{EntryHeader, EntryKind, Index, NodeId, SessionId, Term};
 use raft::{Proposal, Raft};
@@ -160,9 +159,8 @@ impl Relay {
         effects: &mut Effects,
     ) -> Option<QueuedWrite> {
         let Route { leader, term } = route;
-        // A leader of 0.9.0 may not have raised the level to one with tags.
-        let may_tag = queue == 0 && appender.store.level() >= HISTORY_LEVEL;
-
+        // A renewal shares its entry with others, which can have no tag.
+        let may_tag = queue == 0;
         while let Some((number, mut write, body_checksum)) = self.queues[queue].send(may_tag) {
             let number = number + self.queues[queue].term_offset();
             if leader == appender.formation.id() {
@@ -265,11 +263,9 @@ impl Route {
         is_reachable.then(|| Route { leader, term: raft.term() })
     }
 
-    /// The other node that leads, if it is connected and takes the writes of native clients.
+    /// The other node that leads, if it is connected.
     pub fn of_attempts(raft: &Raft, formation: &Formation) -> Option<Route> {
-        let route = Route::current(raft, formation)?;
-        let level = formation.announced_level(route.leader)?;
-        (level >= NATIVE_FORWARDING_LEVEL).then_some(route)
+        Route::current(raft, formation).filter(|route| route.leader != formation.id())
     }
 }
 

@@ -56,13 +56,8 @@ fn a_follower_gives_the_results_that_the_leader_would_give_c391() {
 }
 
 #[test]
-fn a_follower_redirects_unless_its_leader_is_new_enough_and_was_heard_lately_c391() {
+fn a_follower_redirects_unless_its_leader_was_heard_lately_c391() {
     let mut rig = forwarding();
-    let released = protocol::format::Hello { feature_level: 10, ..rig.replicas[0].hello() };
-    rig.replicas[1].step(rig.now, Input::Connected(released));
-    rig.wait(Span::millis(150));
-    assert_eq!(result(&rig.command(1, 1, &UPDATE)), REDIRECT);
-
     rig.cut.insert(0);
     rig.wait(Span::millis(250));
     assert_eq!(result(&rig.command(2, 1, &UPDATE)), REDIRECT);

@@ -35,6 +35,7 @@ impl Model {
     fn after(&self, change: &MemberChange) -> Result<Option<Model>, NotChanged> {
         let mut next = self.clone();
         match change {
+            MemberChange::RaiseLevel => unreachable!("the model has no feature level"),
             MemberChange::Admit { member, .. } => {
                 let (id, disk) = (member.id.0, member.incarnation.0);
                 let before = self.members.get(&id);

@@ -1,18 +1,20 @@
 //! The TTLs of keys across an outage (C-366). The simulator and the system tests add restarts and wrong clocks.
 
+use protocol::transaction::Ttl;
+
 use super::*;
 
 const OUTAGE: Span = Span::secs(20);
 
 impl Rig {
-    /// Three nodes, of which only the last has a Redis port. The key `short` lasts for 15 s, and `long` for 60 s.
+    /// Three nodes at level 8, of which only the last has a Redis port. The key `short` lasts for 15 s, and `long` for 60 s.
     fn with_expiring_keys(counts_outages: bool) -> Rig {
         let mut rig = Rig::unformed(3);
         if counts_outages {
             rig.replicas[2].count_outages();
             (0..2).for_each(|node| rig.connect(2, node).expect("they are founders"));
         }
-        rig.lead();
+        rig.lead_at_base_level();
         rig.write_lasting(b"short", 15_000);
         rig.write_lasting(b"long", 60_000);
         rig
@@ -92,26 +94,12 @@ fn an_outage_is_uncounted_unless_a_node_asks_for_it_c366() {
 }
 
 #[test]
-fn an_outage_raises_no_level_under_a_hold_or_without_every_member_c366() {
-    let obstacles: [fn(&mut Rig); 3] = [
-        |rig| rig.replicas.iter_mut().for_each(|replica| replica.set_level_held(true)),
-        |rig| {
-            rig.cut.insert(1);
-            rig.cut_off(1);
-        },
-        |rig| {
-            rig.cut.insert(1);
-            let of_0_9_0 = Hello { feature_level: 10, ..rig.replicas[1].hello() };
-            [0, 2].into_iter().for_each(|node| rig.replicas[node].step(rig.now, Input::Connected(of_0_9_0.clone())));
-        },
-    ];
-    for obstacle in obstacles {
-        let mut rig = Rig::with_expiring_keys(true);
-        rig.interrupt(OUTAGE);
-        obstacle(&mut rig);
-        rig.assert_uncounted();
-        assert!(rig.warnings.iter().any(|text| text.contains("late after an outage")), "{:?}", rig.warnings);
-    }
+fn an_outage_raises_no_level_under_a_hold_c366() {
+    let mut rig = Rig::with_expiring_keys(true);
+    rig.interrupt(OUTAGE);
+    rig.replicas.iter_mut().for_each(|replica| replica.set_level_held(true));
+    rig.assert_uncounted();
+    assert!(rig.warnings.iter().any(|text| text.contains("late after an outage")), "{:?}", rig.warnings);
 }
 
 #[test]
@@ -123,25 +111,47 @@ fn nothing_is_counted_in_read_only_mode_c366() {
 }
 
 #[test]
-fn once_the_level_is_reached_a_majority_suffices_and_0_9_0_is_refused_c366() {
+fn a_majority_counts_the_first_outage_c366() {
     let mut rig = Rig::with_expiring_keys(true);
     rig.interrupt(OUTAGE);
-    rig.recover();
-    rig.interrupt(OUTAGE + OUTAGE);
     rig.cut.insert(1);
     rig.cut_off(1);
     let leader = rig.recover();
-    assert_eq!(rig.replicas[leader].store().get(b"long"), None);
-    let of_0_9_0 = Hello { feature_level: 10, ..rig.replicas[1].hello() };
-    let refusal = rig.replicas[leader].admit(&of_0_9_0).expect_err("it cannot read the log").to_string();
-    assert!(refusal.contains("feature level 11") && refusal.contains("Upgrade node 1"), "{refusal}");
+    let store = rig.replicas[leader].store();
+    assert_eq!((store.level(), store.get(b"short")), (11, None));
+}
+
+#[test]
+fn from_level_12_only_stored_ttls_and_those_of_the_redis_port_count_an_outage_c366() {
+    let mut rig = Rig::with_expiring_keys(true);
+    rig.change(0, MemberChange::RaiseLevel);
+    rig.write_lasting(b"native", 15_000);
+    rig.write_with_ttl(b"redis", Ttl::CountingOutages(15_000));
+    rig.interrupt(OUTAGE);
+    rig.recover();
+    for store in rig.replicas.iter().map(Replica::store) {
+        assert_eq!([&b"short"[..], b"redis", b"native"].map(|key| store.get(key).is_some()), [false, false, true]);
+    }
+    rig.wait(Span::secs(15));
+    assert_eq!(rig.replicas[0].store().get(b"native"), None);
+}
+
+#[test]
+fn native_ttls_alone_give_no_reason_to_count_an_outage_c366() {
+    let mut rig = Rig::unformed(3);
+    rig.replicas.iter_mut().for_each(Replica::count_outages);
+    rig.lead();
+    rig.write_lasting(b"native", 15_000);
+    rig.interrupt(OUTAGE);
+    let leader = rig.recover();
+    assert_eq!(rig.replicas[leader].store().downtime_ms(), 0);
 }
 
 #[test]
 fn the_idle_time_before_a_failover_is_no_outage_c366() {
     let mut rig = Rig::unformed(3);
     rig.replicas.iter_mut().for_each(Replica::count_outages);
-    rig.lead();
+    rig.lead_at_base_level();
     rig.write_lasting(b"short", 3_600_000);
     rig.wait(Span::secs(30));
     rig.cut.insert(0);

@@ -33,8 +33,12 @@ impl Rig {
 
     /// Writes a key with a TTL of `ms` milliseconds.
     pub(super) fn write_lasting(&mut self, key: &[u8], ms: u64) {
+        self.write_with_ttl(key, Ttl::For(ms));
+    }
+
+    pub(super) fn write_with_ttl(&mut self, key: &[u8], ttl: Ttl) {
         let mut builder = TransactionBuilder::default();
-        let step = Step::change(Operation::Update { key, value: b"v" }).with_ttl(Ttl::For(ms));
+        let step = Step::change(Operation::Update { key, value: b"v" }).with_ttl(ttl);
         assert!(builder.then(step));
         let done = self.command(0, 1, &Command::Transaction(builder.transaction()));
         assert!(matches!(done[..], [Completion::TransactionResult { .. }]), "{done:?}");

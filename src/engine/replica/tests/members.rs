@@ -588,12 +588,12 @@ fn a_short_log_counts_as_damage_only_at_the_members_own_addresses_c38() {
 }
 
 #[test]
-fn a_peer_before_0_9_0_is_refused_with_both_ways_to_upgrade_c36() {
+fn a_peer_before_0_10_0_is_refused_with_both_ways_to_upgrade_c36() {
     for rig in [Rig::unformed(3), Rig::led(3)] {
         let of_level = |feature_level| Hello { feature_level, ..rig.replicas[1].hello() };
-        assert_eq!(rig.replicas[0].admit(&of_level(10)), Ok(()));
-        let refusal = rig.replicas[0].admit(&of_level(9)).expect_err("that is the level of 0.8.0").to_string();
-        assert!(refusal.contains("to 0.9.0 first") && refusal.contains("stop all nodes"), "{refusal}");
+        assert_eq!(rig.replicas[0].admit(&of_level(11)), Ok(()));
+        let refusal = rig.replicas[0].admit(&of_level(10)).expect_err("that is the level of 0.9.0").to_string();
+        assert!(refusal.contains("to 0.10.0 first") && refusal.contains("stop all nodes"), "{refusal}");
     }
 }
 

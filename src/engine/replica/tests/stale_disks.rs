@@ -185,7 +185,6 @@ fn a_leader_without_its_majority_tells_no_copy_to_fetch_the_data_anew_c136() {
 
 #[test]
 fn a_stale_node_keeps_its_files_if_it_is_a_majority_with_the_absent_members_c136() {
-    // Version 0.9.0 names no absent members.
     let cases: [(u32, &[u32], Mark); 6] = [
         (1, &[], Mark::Stale),
         (2, &[], Mark::Replaced),

@@ -129,7 +129,7 @@ impl Arming {
         if arms {
             next.pairing.arm();
         }
-        let has_changed = appender.raft.change(now, next).is_ok();
+        let has_changed = appender.change(now, next).is_ok();
         if has_changed {
             self.new_witness = None;
         }

@@ -41,7 +41,7 @@ use self::arming::{Arming, NewWitness, Probation, with_witness};
 use self::inspection::ticket_of_interest;
 use self::reporting::Reporting;
 use self::stalls::Stalls;
-use self::stop::{OwnStop, PartnerStop};
+use self::stop::OwnStop;
 use self::tasks::BucketTasks;
 use self::trust::Trust;
 use super::appender::Appender;
@@ -60,7 +60,6 @@ pub struct WitnessClient {
     stalls: Stalls,
     tasks: BucketTasks,
     stop: Option<OwnStop>,
-    partner_stop: PartnerStop,
     pub trust: Trust,
     /// The last term in which this process has led.
     led: Term,
@@ -77,7 +76,6 @@ impl WitnessClient {
             stalls: Stalls::default(),
             tasks: BucketTasks::new(settings),
             stop: None,
-            partner_stop: PartnerStop::default(),
             trust: Trust::new(now),
             led: Term(0),
             condition: PairCondition::default(),
@@ -157,7 +155,7 @@ impl WitnessClient {
 
     /// Whether the process must not exit yet, because the other member needs it in order to go on alone.
     pub fn holds_stop(&self) -> bool {
-        self.stop.as_ref().is_some_and(|stop| stop.is_held || self.partner_stop.must_repeat)
+        self.stop.as_ref().is_some_and(|stop| stop.is_held)
     }
 
     /// Notes that bytes have arrived from a peer.
@@ -253,14 +251,13 @@ impl WitnessClient {
                 self.tasks.inspections.forget();
             }
         }
-        effects.more |= self.partner_stop.repeat_demotion(now, appender.raft);
         let do_both_work = !disk.is_stalled && self.reporting.does_partner_work(now, timeout);
         let has_witness = appender.raft.configuration().pairing.witness.is_some();
         if appender.raft.is_leader() && has_witness && self.reporting.does_partner_await_demotion() {
             // Any other change waits, and arming again would undo the first step. The conditions are those of a claim.
             if !appender.rules.is_read_only() {
                 let may_disarm = do_both_work && !disk.is_stopping && !self.tasks.is_claim_answered(now);
-                effects.more |= self.partner_stop.let_go(now, may_disarm, appender.raft);
+                effects.more |= stop::let_partner_go(now, may_disarm, appender.raft);
             }
             return;
         }

@@ -4,10 +4,9 @@
 //! short time, the leaver offers to wait for its demotion. The leader then disarms the pair, and demotes it.
 //!
 //! A leader whose disarming the leaver never stores can neither commit nor claim. The leaver therefore syncs its log
-//! before it offers, and stays for half a second after its offer has ended. A member of version 0.9.0 makes no offer.
+//! before it offers, and stays for half a second after its offer has ended.
 
 use base::time::{Span, Time};
-use protocol::configuration::Configuration;
 use raft::safety::pair;
 use raft::{AppendSequence, Raft};
 
@@ -94,33 +93,14 @@ impl OwnStop {
     }
 }
 
-/// The leader's part in the stop of the other member.
-#[derive(Debug, Default)]
-pub struct PartnerStop {
-    /// The demotion is appended, and has not been repeated yet.
-    pub must_repeat: bool,
-}
-
-impl PartnerStop {
-    /// Takes the next step for a partner that waits for its demotion. Returns whether it has appended an entry.
-    pub fn let_go(&mut self, now: Time, may_disarm: bool, raft: &mut Raft) -> bool {
-        if raft.configuration().pairing.is_armed {
-            return may_disarm && super::arming::disarm(now, raft);
-        }
-        self.must_repeat = pair::demote_partner(raft, now).is_ok();
-        if self.must_repeat {
-            base::mark!("replica: a member that stops is demoted without the witness");
-        }
-        self.must_repeat
+/// Leader: takes the next step for a partner that waits for its demotion. Returns whether it has appended an entry.
+pub fn let_partner_go(now: Time, may_disarm: bool, raft: &mut Raft) -> bool {
+    if raft.configuration().pairing.is_armed {
+        return may_disarm && super::arming::disarm(now, raft);
     }
-
-    /// Appends the demotion again once it is committed, and returns whether it has. The leaver gets both entries at
-    /// once, because none is sent before that commit (C-384). The second settles the first, so that the leaver accepts
-    /// a snapshot even if it returns with version 0.9.0 (C-387).
-    pub fn repeat_demotion(&mut self, now: Time, raft: &mut Raft) -> bool {
-        self.must_repeat &= raft.is_leader();
-        let is_repeated = self.must_repeat && raft.change(now, Configuration::clone(raft.configuration())).is_ok();
-        self.must_repeat &= !is_repeated;
-        is_repeated
+    let is_demoted = pair::demote_partner(raft, now).is_ok();
+    if is_demoted {
+        base::mark!("replica: a member that stops is demoted without the witness");
     }
+    is_demoted
 }

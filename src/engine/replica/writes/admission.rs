@@ -8,7 +8,7 @@ use kv::memory_policy::Fit;
 use protocol::command::{Command, level_of};
 use protocol::reply::Reason;
 use protocol::transaction::LARGE_LEVEL;
-use protocol::{EntryId, UserId};
+use protocol::{EntryId, PEER_LEVEL_MIN, UserId};
 use raft::{Proposal, ProposeError};
 
 use super::{QueuedWrite, access, session_offers};
@@ -68,13 +68,16 @@ impl Checks<'_> {
         if level > 0 && Command::opens_lease(&proposal.body) {
             self.check_lease_places(now)?;
         }
-        if level == LARGE_LEVEL {
+        let is_large = Command::is_large(&proposal.body);
+        if is_large {
             self.check_large(proposal)?;
         }
         let charge = self.check_memory(write, level)?;
-        divert_if(level == LARGE_LEVEL && !self.appender.ensure_level(now, level), Diversion::Block)?;
+        divert_if(is_large && !self.appender.ensure_level(now, LARGE_LEVEL), Diversion::Block)?;
         // A leader logs the time before its first write, and the base level before that.
         divert_if(!self.appender.log_time_if_wrong(now), Diversion::Block)?;
+        let lacks_level = level > PEER_LEVEL_MIN && self.appender.raft.is_leader() && !self.appender.has_level(level);
+        divert_if(lacks_level, refusal(Reason::Version))?;
         let id = self.pass_to_raft(now, proposal)?;
         self.memory.charge(charge);
         Ok(id)
@@ -169,9 +172,10 @@ impl Checks<'_> {
         if !raft.is_leader() {
             return Ok(());
         }
-        let has_level = raft.configuration().level.max(self.appender.store.level()) >= LARGE_LEVEL;
-        let may_raise = self.memory.has_all_reports(formation) && !self.appender.is_held_below(LARGE_LEVEL);
-        divert_if(!has_level && !may_raise, refusal(Reason::Version))?;
+        // The first large value makes every member reserve more memory for copies.
+        let lacks_reports = !self.appender.store.may_have_large_values() && !self.memory.has_all_reports(formation);
+        divert_if(lacks_reports && self.appender.is_new_leader(), Diversion::Block)?;
+        divert_if(lacks_reports || self.appender.is_held_below(LARGE_LEVEL), refusal(Reason::Version))?;
         let of_memory = large_command_bytes(request_bytes_within(self.memory.smallest_member(formation).memory));
         let of_volumes = states.large_command_bytes_max().max(large_command_bytes(STORED_VALUE_BYTES_MAX) as u64);
         divert_if(proposal.body.len() as u64 > of_volumes.min(of_memory as u64), refusal(Reason::RemovalTooLarge))

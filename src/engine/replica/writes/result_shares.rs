@@ -71,8 +71,8 @@ impl ResultShares {
             let Some((write, returns_values)) = peer.waiting.front() else { continue };
             if *returns_values && !will_be_refused(write) {
                 let command = Command::decode(&write.proposal.body).expect("it was decoded when it arrived");
-                let bytes =
-                    FORWARD_OVERHEAD_BYTES + growth.of_results(&command, store.level(), |key| store.value_bytes(key));
+                let bytes = FORWARD_OVERHEAD_BYTES
+                    + growth.of_results(&command, store.value_bytes_max(), |key| store.value_bytes(key));
                 if !peer.has_space_for(bytes, share) {
                     continue;
                 }

@@ -6,7 +6,6 @@ use engine::replica::WriteResult;
 use etcd_wire::messages::HeaderResponse;
 use kv::{Outcome, UsersRefusal};
 use protocol::command::Command;
-use protocol::reply::Reason;
 use protocol::roles::AuthChange;
 use protocol::users::{DEFAULT_NAME, is_name};
 
@@ -44,10 +43,6 @@ pub fn execute(context: &mut Context<'_>, change: Change<'_>, work: &mut Work, r
         Operation::Written(WriteResult::Done(Outcome::Exists, _)) => Status::USER_EXISTS,
         Operation::Written(WriteResult::Done(Outcome::NotFound, _)) => Status::USER_NOT_FOUND,
         Operation::Written(WriteResult::Done(Outcome::UsersRefused(why), _)) => status_of(why),
-        // An older leader does not know the command.
-        Operation::Written(WriteResult::NotExecuted { reason: Reason::Version | Reason::UnknownKind, .. }) => {
-            Status::NO_ROLES_YET
-        }
         other => return Err(other.failure()),
     };
     Err(status.into())

@@ -3,19 +3,17 @@
 //! The cluster stores only a hash, which also covers the cluster's id and the user's password hash. A restore or a new
 //! password therefore invalidates the token, and a client cannot change any part of it.
 //!
-//! The entry that stores a token gives it its lifetime, and a further entry gives it that time again. Below feature
-//! level 8 every entry gives an hour, so a token names any stricter limit itself:
+//! The entry that stores a token gives it its lifetime, and a further entry gives it that time again.
 //!
 //! | form | limit |
 //! |---|---|
 //! | `USER.RANDOM` | none but that of its last entry |
-//! | `USER.RANDOM.iMS` | MS milliseconds after its last entry, which is always one that gives an hour |
 //! | `USER.RANDOM.TIME` | the log time TIME, however much it is used |
 
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
 use engine::service::Identity;
 use kv::limits::TOKEN_MS;
-use protocol::users::{Account, TOKEN_TTL_LEVEL, UserAction};
+use protocol::users::Account;
 use protocol::{LogTime, UserId};
 use ring::digest::{Context as Hasher, SHA256};
 use ring::rand::SystemRandom;
@@ -43,24 +41,16 @@ pub struct Token {
     pub user: UserId,
     pub hash: [u8; 32],
     pub login: Identity,
-    limit: OwnLimit,
-}
-
-#[derive(Clone, Copy, Debug)]
-enum OwnLimit {
-    None,
-    AfterEntry(u64),
-    At(LogTime),
+    /// The log time that the token itself names as its end.
+    limit: Option<LogTime>,
 }
 
 impl Token {
     /// Returns the text of a new token.
     pub fn draw(context: &Context<'_>, user: UserId) -> Result<String, Status> {
         let random = ring::rand::generate::<[u8; 32]>(&SystemRandom::new()).map_err(|_| Status::NO_RANDOMNESS)?;
-        let wanted_ms = wanted_ms(context);
         let limit = match context.shared.settings.access.token_ttl {
             Some(TokenTtl::Absolute(ms)) => format!(".{}", log_time(context).0.saturating_add(ms)),
-            _ if wanted_ms < TOKEN_MS && !has_ttl_level(context) => format!(".i{wanted_ms}"),
             _ => String::new(),
         };
         Ok(format!("{}.{}{limit}", user.0, BASE64_URL_SAFE_NO_PAD.encode(random.expose())))
@@ -71,9 +61,8 @@ impl Token {
         let mut parts = text.split(|byte| *byte == b'.');
         let user = UserId(decimal(parts.next()?)?.try_into().ok()?);
         let limit = match parts.nth(1) {
-            None => OwnLimit::None,
-            Some([b'i', ms @ ..]) => OwnLimit::AfterEntry(decimal(ms)?.min(TOKEN_MS)),
-            Some(time) => OwnLimit::At(LogTime(decimal(time).unwrap_or(u64::MAX))),
+            None => None,
+            Some(time) => Some(LogTime(decimal(time)?)),
         };
         let users = context.pinned.users();
         let account = users.account(user)?;
@@ -84,79 +73,38 @@ impl Token {
     /// The token's expiry, or `None` if the pinned state does not know the token.
     pub fn expiry(&self, context: &Context<'_>) -> Option<LogTime> {
         let stored = context.pinned.users().tokens().expiry_of(self.user, &self.hash)?;
-        Some(match self.limit {
-            OwnLimit::None => stored,
-            OwnLimit::AfterEntry(ms) => LogTime(stored.0.saturating_sub(TOKEN_MS - ms)),
-            OwnLimit::At(time) => stored.min(time),
-        })
-    }
-
-    /// The time that the token gets from an entry of the cluster's present level.
-    pub fn lifetime_ms(&self, context: &Context<'_>) -> u64 {
-        match self.limit {
-            OwnLimit::AfterEntry(ms) => ms,
-            _ if has_ttl_level(context) => wanted_ms(context),
-            OwnLimit::At(_) => wanted_ms(context).min(TOKEN_MS),
-            OwnLimit::None => TOKEN_MS,
-        }
+        Some(self.limit.map_or(stored, |time| stored.min(time)))
     }
 
     pub fn is_renewable(&self, context: &Context<'_>) -> bool {
         let are_all_absolute = matches!(context.shared.settings.access.token_ttl, Some(TokenTtl::Absolute(_)));
-        !are_all_absolute && !matches!(self.limit, OwnLimit::At(_))
+        !are_all_absolute && self.limit.is_none()
     }
 
     /// Whether a login may get this token without a further entry.
     pub fn is_fresh(&self, context: &Context<'_>, expiry: LogTime) -> bool {
-        let lifetime_ms = self.lifetime_ms(context);
+        let lifetime_ms = lifetime_ms(context);
         expiry.0.saturating_sub(log_time(context).0) >= lifetime_ms - lifetime_ms / PARTS
     }
 
-    /// The number of places that the token's user holds. An entry that gives an hour to a token with a shorter limit
-    /// counts only until that limit, because it is worthless afterwards, and is the first to be displaced.
+    /// The number of places that the token's user holds.
     pub fn places_of_user(&self, context: &Context<'_>) -> usize {
-        let surplus_ms = if has_ttl_level(context) { 0 } else { TOKEN_MS - self.lifetime_ms(context) };
-        let time = LogTime(log_time(context).0.saturating_add(surplus_ms));
-        context.pinned.users().tokens().holders_after(time).filter(|user| *user == self.user).count()
+        context.pinned.users().tokens().holders_after(log_time(context)).filter(|user| *user == self.user).count()
     }
-
-    /// The action that stores the token. Only a chosen lifetime of over an hour is a reason to raise the level (C-36).
-    pub fn action(&self, context: &Context<'_>, level: Level) -> UserAction<'_> {
-        let ttl = context.shared.settings.access.token_ttl;
-        let needs_level = matches!(ttl, Some(TokenTtl::Idle(ms) | TokenTtl::Absolute(ms)) if ms > TOKEN_MS);
-        let may_name_ttl = has_ttl_level(context) || needs_level && level == Level::MayRise;
-        match self.limit {
-            OwnLimit::None | OwnLimit::At(_) if may_name_ttl => {
-                UserAction::AddTokenWithTtl(&self.hash, wanted_ms(context))
-            }
-            _ => UserAction::AddToken(&self.hash),
-        }
-    }
-}
-
-/// The effect that a token's entry may have on the cluster's feature level.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Level {
-    MayRise,
-    Stays,
 }
 
 pub fn log_time(context: &Context<'_>) -> LogTime {
     context.service.published().log_time(context.service.now())
 }
 
-/// The time that an entry should give. An idle time gets one more of the [`PARTS`], so that each login that shares the
+/// The time that an entry gives a token. An idle time gets one more of the [`PARTS`], so that each login that shares the
 /// entry has the whole time.
-fn wanted_ms(context: &Context<'_>) -> u64 {
+pub fn lifetime_ms(context: &Context<'_>) -> u64 {
     match context.shared.settings.access.token_ttl {
         None => TOKEN_MS,
         Some(TokenTtl::Idle(ms)) => ms.saturating_add(ms / (PARTS - 1)),
         Some(TokenTtl::Absolute(ms)) => ms,
     }
-}
-
-fn has_ttl_level(context: &Context<'_>) -> bool {
-    context.service.published().level() >= TOKEN_TTL_LEVEL
 }
 
 fn hash(context: &Context<'_>, account: &Account, text: &[u8]) -> [u8; 32] {

@@ -166,8 +166,8 @@ fn wait_for_expiry(
     found: Option<Found<'_>>,
     work: &mut Work,
 ) -> Result<(), Halt> {
-    let key_time = || context.service.published().key_time(context.service.now());
-    if matches!(work.task, Task::Expiring) || is_overdue(found, key_time) {
+    let clock = || context.service.published().key_clock(context.service.now());
+    if matches!(work.task, Task::Expiring) || is_overdue(found, clock) {
         work.task = Task::Expiring;
         work.operation.result(|| {
             let call = context.call(0);

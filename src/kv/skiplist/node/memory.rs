@@ -6,8 +6,8 @@ use std::ptr::{self, NonNull};
 use base::pool::{block_bytes, charged_bytes, out_of_memory};
 
 use super::{
-    EXPIRY_SHIFT, JUMP_BYTES, JUMP_SHIFT, Jump, NAMED, NewVersion, Node, NodeRef, Version, VersionRef, Wanted,
-    extra_bytes, node_layout, raw, version_layout,
+    EXPIRY_SHIFT, IN_LOG_TIME, JUMP_BYTES, JUMP_SHIFT, Jump, NAMED, NewVersion, Node, NodeRef, Version, VersionRef,
+    Wanted, extra_bytes, node_layout, raw, version_layout,
 };
 use crate::OmittedValue;
 use crate::skiplist::blocks::Blocks;
@@ -190,8 +190,9 @@ impl Memory {
     ) -> (NonNull<Version>, *mut u8) {
         let ((kind, number), name) = (new.ends.to_wire(), new.ends.lease_name());
         let kind = if name == 0 { kind } else { NAMED };
-        let flags = u32::from(kind) << EXPIRY_SHIFT | u32::from(jump.is_some()) << JUMP_SHIFT;
-        assert!(value.bytes < 1 << JUMP_SHIFT, "limits.rs bounds a value");
+        let clock = if matches!(new.ends, protocol::transaction::Expiry::AtLogTime(_)) { IN_LOG_TIME } else { 0 };
+        let flags = u32::from(kind) << EXPIRY_SHIFT | u32::from(jump.is_some()) << JUMP_SHIFT | clock;
+        assert!(value.bytes < IN_LOG_TIME, "limits.rs bounds a value");
         let extra_bytes = extra_bytes(flags);
         let version = self.take(version_layout(extra_bytes + value.bytes as usize)).cast::<Version>();
         let header = Version {

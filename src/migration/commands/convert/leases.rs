@@ -7,6 +7,7 @@ use etcd_format::bolt::Bucket;
 use etcd_wire::messages::StoredLease;
 use kv::Store;
 use kv::limits::NAMED_LEASE_MS_MAX;
+use protocol::downtime::KeyClock;
 use protocol::transaction::Expiry;
 use protocol::{LogTime, SessionId, UserId};
 
@@ -15,8 +16,8 @@ use protocol::{LogTime, SessionId, UserId};
 const TTL_BITS: u32 = 12;
 
 pub(super) struct Leases {
-    /// The key time of the backup.
-    key_time: LogTime,
+    /// The time of the backup.
+    clock: KeyClock,
     /// The time to live in seconds of each of etcd's leases, by its id.
     seconds: BTreeMap<u64, u64>,
     /// The id in etcd of each open lease.
@@ -29,7 +30,7 @@ pub(super) struct Leases {
 impl Leases {
     pub(super) fn of(store: &Store, log_time: LogTime) -> Leases {
         let mut leases = Leases {
-            key_time: store.key_time(log_time),
+            clock: store.clock(log_time),
             seconds: BTreeMap::new(),
             of_leases: BTreeMap::new(),
             of_times: BTreeMap::new(),
@@ -64,8 +65,10 @@ impl Leases {
 
     /// Returns the id of the lease that gives a key this expiry, or 0 if it needs none.
     pub(super) fn id_for(&mut self, expiry: Expiry) -> u64 {
-        let Expiry::At(deadline) = expiry else { return expiry.lease().map_or(0, |lease| self.of_leases[&lease]) };
-        let exact = deadline.0.saturating_sub(self.key_time.0).div_ceil(1_000).max(1);
+        let Some(left_ms) = self.clock.left_ms(expiry) else {
+            return expiry.lease().map_or(0, |lease| self.of_leases[&lease]);
+        };
+        let exact = left_ms.div_ceil(1_000).max(1);
         let step = 1 << (exact.ilog2() + 1).saturating_sub(TTL_BITS);
         let seconds = exact.next_multiple_of(step).min(NAMED_LEASE_MS_MAX / 1_000);
         if !self.of_times.contains_key(&seconds) {

@@ -6,12 +6,12 @@ use base::time::{Span, Time};
 use diagnostics::{Folder, KeyDetails, KeyEntry, KeyPage, Query, Text, ToJson, Usage, UsageCounter, Version};
 use engine::service::Refusal;
 use kv::{Found, Pinned, Reader, Timeline};
+use protocol::downtime::KeyClock;
 use protocol::keys::prefix_end;
 use protocol::reply::Reason;
 use protocol::timeline::Stamp;
-use protocol::transaction::Expiry;
 use protocol::watch::Happened;
-use protocol::{Index, LogTime, UserId};
+use protocol::{Index, UserId};
 
 use super::access::Asker;
 use super::values::{self, SHOWN_BYTES, object_text};
@@ -132,7 +132,7 @@ impl Keys {
     }
 
     fn page(&mut self, prefix: &[u8], from: &[u8], asker: &mut Asker) -> Result<KeyPage, Refusal> {
-        let (key_time, end) = (self.process.published.key_time(system::now()), prefix_end(prefix));
+        let (clock, end) = (self.process.published.key_clock(system::now()), prefix_end(prefix));
         let (mut page, mut next, mut visits) = (KeyPage::default(), Some(from.to_vec()), 0);
         while page.keys.len() + page.folders.len() < ENTRIES_PER_PAGE && visits < VISITS_PER_PAGE {
             let Some(from) = next.take() else { break };
@@ -144,7 +144,7 @@ impl Keys {
             next = range.rest().map(<[u8]>::to_vec);
             let Some((item, ends)) = first else { continue };
             let Some(name) = folder_of(item.key, prefix.len()) else {
-                page.keys.push(entry(item.key, Found { versioned: item.versioned, ends }, key_time));
+                page.keys.push(entry(item.key, Found { versioned: item.versioned, ends }, clock));
                 continue;
             };
             let after = prefix_end(name);
@@ -161,11 +161,11 @@ impl Keys {
     }
 
     fn details(&mut self, key: &[u8], from: Index, asker: &mut Asker) -> Result<KeyDetails, Refusal> {
-        let (key_time, pinned) = (self.process.published.key_time(system::now()), self.reader.pin());
+        let (clock, pinned) = (self.process.published.key_clock(system::now()), self.reader.pin());
         asker.check_read(pinned.users(), key, &[key, &[0]].concat())?;
         let found = pinned.found(key);
         let mut details = KeyDetails {
-            current: found.map(|found| entry(key, found, key_time)),
+            current: found.map(|found| entry(key, found, clock)),
             value: found.map(|found| Text::start_of(found.versioned.value, SHOWN_BYTES)),
             object: found.and_then(|found| object_text(found.versioned.value)),
             history: None,
@@ -214,14 +214,14 @@ fn bound(end: &[u8]) -> Option<&[u8]> {
     Some(end).filter(|end| !end.is_empty())
 }
 
-fn entry(key: &[u8], Found { versioned, ends }: Found<'_>, key_time: LogTime) -> KeyEntry {
+fn entry(key: &[u8], Found { versioned, ends }: Found<'_>, clock: KeyClock) -> KeyEntry {
     KeyEntry {
         key: key.into(),
         value_bytes: versioned.value.len(),
         revision: versioned.revision.0,
         create_revision: versioned.create_revision.0,
         version: versioned.version,
-        left_ms: if let Expiry::At(deadline) = ends { Some(deadline.0.saturating_sub(key_time.0)) } else { None },
+        left_ms: clock.left_ms(ends),
         lease: ends.lease().map(|lease| lease.0),
     }
 }

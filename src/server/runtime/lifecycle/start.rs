@@ -1,9 +1,8 @@
 //! Opens the data directory at startup: first the reserved space, then the node's files ([`engine::node::startup`]). Also restarts the process.
 
 use std::io;
-use std::path::Path;
 
-use base::disk::{Disk, Failed};
+use base::disk::Disk;
 use base::exit::{self, StartError};
 use base::limits;
 use datadir::data_directory::{DataDirectory, FormerIdentity, is_log_or_meta};
@@ -69,7 +68,6 @@ fn find_place(config: &mut Config) -> Result<Option<ClusterPlace>, StartError> {
 /// Opens and recovers the data directory. Files that cannot be trusted are refused with an explanation and exit code 78.
 pub(in crate::runtime) fn open(config: &mut Config) -> Result<Opened, StartError> {
     let refused = |text| StartError { exit_code: exit::REFUSED, text };
-    let was_enrolled = DataDirectory::new(&Disk::real(), &config.data).has_enrolment();
     let place = find_place(config)?;
     let dir = &config.data;
     let disk = Disk::anchored(dir, is_log_or_meta)?;
@@ -102,26 +100,12 @@ pub(in crate::runtime) fn open(config: &mut Config) -> Result<Opened, StartError
         open().map_err(unopened)
     })?;
     let beginning = storage.beginning.as_ref();
-    let is_new = former.is_none() && (storage.recovered.identity.is_none() || beginning.is_some());
-    if place.is_some() && (is_new || !was_enrolled) {
-        mark_for_downgrade(&disk, dir)?;
-    }
     // The restore has named the founders, so the flags need not.
     if let Some(beginning) = beginning.filter(|beginning| place.is_some() && beginning.members.len() > 1) {
         config.members = BackupMark::apply(None, &beginning.members);
     }
     let formation = beginning.map(|beginning| restore::formation(dir, &config.members, beginning));
     Ok(Opened { formation: formation.transpose().map_err(refused)?, disk, storage, space, former, place })
-}
-
-/// Marks a directory that is new under etcd's flags. Version 0.9.0 would otherwise take it for one of 0.4.0, and relax
-/// its checks of certificates after a downgrade (C-127).
-fn mark_for_downgrade(disk: &Disk, dir: &Path) -> Result<(), Failed> {
-    let path = dir.join("checks-sources");
-    if !path.exists() {
-        disk.create(&path).map_err(Failed::to("create", &path))?;
-    }
-    disk.sync_dir(dir).map_err(Failed::to("sync", dir))
 }
 
 /// Moves damaged data aside when acknowledged writes were lost, so that the node can fetch a new copy from its peers. A node without peers

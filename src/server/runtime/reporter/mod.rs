@@ -59,6 +59,7 @@ impl Reporter {
         counters
             .extend(published.digests.own().map(|(index, digest)| (format!("state_digest_at_{}", index.0), digest)));
         counters.extend(published.memory.parts().map(|(part, bytes)| (format!("memory_{part}_bytes"), bytes)));
+        counters.push((health::LOG_TIME_COUNTER.to_owned(), published.log_time(now).0));
         counters.extend(process.live.counters(&process.config));
         let admits_any_host = process.config.admits_any_host() || process.addresses.admits_any_host();
         let is_open = admits_any_host && !published.users.known().users.is_restricted();

@@ -116,7 +116,7 @@ impl fmt::Display for Hindrance {
             Hindrance::Differs(node) => write!(
                 f,
                 "node {node} does not have the same setting. Give all voters the same `witness`, `witness-endpoint` \
-                 and `witness-region`, which need version 0.10.0"
+                 and `witness-region`"
             ),
             Hindrance::Unusable { node, why } => write!(f, "node {node} cannot use its store: {why}. {RETRY}"),
             Hindrance::NotCompleted => write!(f, "the store or a voter has failed during the change. {RETRY}"),

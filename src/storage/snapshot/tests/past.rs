@@ -151,3 +151,16 @@ fn a_rewound_backup_drops_the_keys_whose_lease_or_time_has_ended_and_keeps_its_l
     expected.retain(|key, _| key != b"ends" && key != b"short");
     assert_eq!(state_of(restored), expected);
 }
+
+/// Counterexample: a restore to a time within the outage counts it once by the downtime, and again by the offset.
+#[test]
+fn a_state_between_a_counted_outage_and_the_next_time_is_dated_after_the_outage_c366() {
+    let mut rig = dated();
+    rig.store.reach_level(rig.store.applied(), protocol::downtime::DOWNTIME_LEVEL);
+    let before = backup(&mut rig);
+    let revision = execute(&mut rig.store, UserId::ANONYMOUS, Command::CountDowntime { total_ms: 60_000 });
+    let header = Header { position: position(revision), features: rig.store.features(), ..before.header.clone() };
+    let (disk, path) = (Disk::virtual_(rig.disk.clone()), before.path().with_file_name("within"));
+    crate::snapshot::write(&disk, &path, &header, &rig.store).expect("the disk works");
+    assert_eq!(Backup::open(&disk, &path).expect("intact").key_time_offset(), before.key_time_offset());
+}

@@ -25,6 +25,8 @@ pub struct Log {
     pub times: BTreeMap<u64, u64>,
     /// Maps an index to the downtime from that entry on, in milliseconds.
     pub downtimes: BTreeMap<u64, u64>,
+    /// The last index at which every new TTL counts outages.
+    pub one_ttl_rule_until: u64,
 }
 
 /// Checks a history against the log. The error describes the first mismatch.
@@ -202,11 +204,13 @@ pub struct Model {
     /// The log time of the entry being executed.
     now: u64,
     downtime: u64,
+    has_one_ttl_rule: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Expiry {
-    At(u64),
+    AtKeyTime(u64),
+    AtLogTime(u64),
     With(Lease),
 }
 
@@ -222,6 +226,7 @@ fn replay(log: &Log) -> (Model, BTreeMap<u64, Answer>) {
     let time = |index: u64| log.times.range(..=index).next_back().map_or(0, |(_, time)| *time);
     let execute = |(index, action): (&u64, &Action)| {
         model.downtime = log.downtimes.range(..=index).next_back().map_or(0, |(_, downtime)| *downtime);
+        model.has_one_ttl_rule = *index <= log.one_ttl_rule_until;
         (*index, model.execute(*index, time(*index), action))
     };
     let answers = log.entries.iter().map(execute).collect();
@@ -261,7 +266,12 @@ impl Model {
         let named = action.keys();
         let removes = |key: &Key| *action == Action::Expire || named.contains(&key);
         let key_time = now + self.downtime;
-        self.expire_keys(index, |key, ends| matches!(ends, Expiry::At(time) if time <= key_time) && removes(key));
+        let is_due = |ends| match ends {
+            Expiry::AtKeyTime(time) => time <= key_time,
+            Expiry::AtLogTime(time) => time <= now,
+            Expiry::With(_) => false,
+        };
+        self.expire_keys(index, |key, ends| is_due(ends) && removes(key));
         let done = match action {
             Action::Batch(actions) => {
                 let steps: Vec<Step> = actions.iter().map(Step::plain).collect();
@@ -335,7 +345,8 @@ impl Model {
             _ if value.is_none() => None,
             Ttl::AsBefore => before,
             Ttl::Forever => None,
-            Ttl::For(ms) => Some(Expiry::At(self.now + self.downtime + ms)),
+            Ttl::For(ms) if !self.has_one_ttl_rule => Some(Expiry::AtLogTime(self.now + ms)),
+            Ttl::For(ms) | Ttl::CountingOutages(ms) => Some(Expiry::AtKeyTime(self.now + self.downtime + ms)),
             Ttl::With(lease) if self.leases.contains_key(&lease) => Some(Expiry::With(lease)),
             Ttl::With(_) => return Err(Answer::Ended),
         };

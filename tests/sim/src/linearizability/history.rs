@@ -145,6 +145,8 @@ pub enum Ttl {
     Forever,
     /// A TTL in milliseconds of log time.
     For(u64),
+    /// A TTL in milliseconds of key time.
+    CountingOutages(u64),
     With(Lease),
 }
 

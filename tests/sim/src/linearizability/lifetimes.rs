@@ -240,7 +240,7 @@ impl Keyspace {
         match step.lasts {
             Ttl::AsBefore if keys.contains_key(key) => None,
             Ttl::AsBefore | Ttl::Forever => ends.remove(key),
-            Ttl::For(_) => ends.insert(key.clone(), Expiry::Key(key.clone())),
+            Ttl::For(_) | Ttl::CountingOutages(_) => ends.insert(key.clone(), Expiry::Key(key.clone())),
             Ttl::With(lease) => ends.insert(key.clone(), Expiry::Lease(lease)),
         };
         Keyspace { keys, ends, leases: self.leases.clone() }

@@ -16,17 +16,14 @@ use support::cluster::{MemoryCluster, Socket};
 const TTL_SECONDS: u64 = 16;
 const HALF: usize = TOKENS_PER_USER_MAX / 2;
 
-/// A cluster at the feature level 7 or 8 that needs a login, and has the user `app`.
-fn cluster_of(size: u32, level: u32) -> MemoryCluster {
+/// A cluster that needs a login, and has the user `app`.
+fn cluster_of(size: u32) -> MemoryCluster {
     let token_ttl = Some(TokenTtl::Idle(TTL_SECONDS * 1_000));
     let mut cluster = MemoryCluster::with_access(size, Access { token_ttl, ..Access::default() });
     let password = PasswordHash::with_bcrypt(b"app", 4, [0; 16]).expect("a hash");
     change(&mut cluster, "app", UserAction::Add(Some(password.as_bytes())));
     change(&mut cluster, "app", UserAction::Grant(Rights::ALL, b""));
     change(&mut cluster, DEFAULT_NAME, UserAction::Revoke(Rights::ALL, b""));
-    if level == 8 {
-        change(&mut cluster, "app", UserAction::AddTokenWithTtl(&[0; 32], 1));
-    }
     cluster
 }
 
@@ -74,41 +71,37 @@ fn distinct(tokens: &[String]) -> usize {
 /// Counterexample: a token from an old log works for as long as any client of its user does.
 #[test]
 fn an_unused_token_expires_while_other_logins_of_its_user_go_on_c92() {
-    for level in [7, 8] {
-        let mut cluster = cluster_of(3, level);
-        let tokens = log_in(&mut cluster, [1, 1]);
-        for _ in 0..5 {
-            cluster.pass(Span::secs(TTL_SECONDS / 4));
-            log_in(&mut cluster, [1]);
-            assert_eq!(refused(&mut cluster, &[(1, &tokens[0])]), 0);
-        }
-        assert_eq!(refused(&mut cluster, &[(1, &tokens[1])]), 1, "level {level}");
+    let mut cluster = cluster_of(3);
+    let tokens = log_in(&mut cluster, [1, 1]);
+    for _ in 0..5 {
+        cluster.pass(Span::secs(TTL_SECONDS / 4));
+        log_in(&mut cluster, [1]);
+        assert_eq!(refused(&mut cluster, &[(1, &tokens[0])]), 0);
     }
+    assert_eq!(refused(&mut cluster, &[(1, &tokens[1])]), 1);
 }
 
 #[test]
 fn logins_beyond_half_of_the_places_share_a_further_token_until_places_are_free_c92() {
-    for level in [7, 8] {
-        let mut cluster = cluster_of(3, level);
-        let own = log_in(&mut cluster, [1; HALF]);
-        assert_eq!(distinct(&own), HALF);
-        let shared = log_in(&mut cluster, [1, 2, 1, 2]);
-        assert!(shared[..2] == shared[2..] && distinct(&[&own[..], &shared].concat()) == HALF + 2, "one for each node");
+    let mut cluster = cluster_of(3);
+    let own = log_in(&mut cluster, [1; HALF]);
+    assert_eq!(distinct(&own), HALF);
+    let shared = log_in(&mut cluster, [1, 2, 1, 2]);
+    assert!(shared[..2] == shared[2..] && distinct(&[&own[..], &shared].concat()) == HALF + 2, "one for each node");
 
-        for _ in 0..5 {
-            cluster.pass(Span::secs(TTL_SECONDS / 4));
-            assert_eq!(refused(&mut cluster, &[(1, &shared[0])]), 0);
-        }
-        let unused: Vec<_> = own.iter().map(|token| (1, token.as_str())).collect();
-        assert_eq!(refused(&mut cluster, &unused), HALF);
-        let later = log_in(&mut cluster, [1, 1]);
-        assert!(distinct(&later) == 2 && !later.contains(&shared[0]), "level {level}");
+    for _ in 0..5 {
+        cluster.pass(Span::secs(TTL_SECONDS / 4));
+        assert_eq!(refused(&mut cluster, &[(1, &shared[0])]), 0);
     }
+    let unused: Vec<_> = own.iter().map(|token| (1, token.as_str())).collect();
+    assert_eq!(refused(&mut cluster, &unused), HALF);
+    let later = log_in(&mut cluster, [1, 1]);
+    assert!(distinct(&later) == 2 && !later.contains(&shared[0]));
 }
 
 #[test]
 fn logins_share_a_token_once_the_cluster_has_half_of_its_tokens_c92() {
-    let mut cluster = cluster_of(1, 7);
+    let mut cluster = cluster_of(1);
     for user in 0..TOKENS_MAX / 2 / TOKENS_PER_USER_MAX {
         let name = format!("user-{user}");
         change(&mut cluster, &name, UserAction::Add(None));
@@ -124,8 +117,8 @@ fn logins_share_a_token_once_the_cluster_has_half_of_its_tokens_c92() {
 /// whose holders call a moment later.
 #[test]
 fn two_hundred_clients_beside_a_loop_of_logins_never_see_an_invalid_token_c92() {
-    for (size, level) in [(3, 7), (5, 8)] {
-        let mut cluster = cluster_of(size, level);
+    for size in [3, 5] {
+        let mut cluster = cluster_of(size);
         let nodes = size as usize;
         let tokens = log_in(&mut cluster, (0..200).map(|client| client % nodes));
         assert!((HALF..TOKENS_PER_USER_MAX).contains(&distinct(&tokens)), "{} tokens", distinct(&tokens));

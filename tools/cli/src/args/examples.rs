@@ -251,6 +251,12 @@ Examples:
   raftkv member replace 2            admit node 2's new data directory
   raftkv member remove 4 --dry-run   show the effect without removing it";
 
+pub(crate) const UPGRADE: &str = "\
+Examples:
+  raftkv upgrade finish --dry-run    check that all nodes are upgraded
+  raftkv upgrade finish              raise the feature level now
+Without this command, the level rises three days after the upgrade.";
+
 pub(crate) const WITNESS: &str = "\
 Examples:
   raftkv witness set s3://example/pair    test the bucket, and use it

@@ -10,7 +10,7 @@ pub const COMMAND_GROUPS: &[(&str, &[&str])] = &[
     ),
     ("Change keys atomically", &["cas", "increment", "batch", "transaction", "outcome"]),
     ("Coordinate programs", &["lock", "elect", "lease"]),
-    ("Run a cluster", &["dev", "serve", "config", "status", "member", "witness", "move"]),
+    ("Run a cluster", &["dev", "serve", "config", "status", "member", "witness", "upgrade", "move"]),
     ("Control access", &["user", "role", "certificate"]),
     ("Back up and recover", &["history", "undo", "snapshot", "archive", "recover"]),
     ("Find problems", &["doctor", "top", "usage", "clients", "verify", "log"]),

@@ -18,6 +18,7 @@ use notation::{Point, duration, existing_or_intended, items, unquoted, variable_
 use protocol::{Sequence, SessionId};
 
 use crate::backup::BackupArgs;
+use crate::cluster::upgrade::UpgradeVerb;
 use crate::cluster::witness::WitnessVerb;
 use crate::connection::access::AccessArgs;
 use crate::coordination::lease;
@@ -301,6 +302,9 @@ pub enum ClientCommand {
     /// Let two voters fail over through a bucket of S3
     #[command(subcommand, before_help = examples::WITNESS)]
     Witness(WitnessVerb),
+    /// Finish an upgrade, which turns on the new features and ends the way back
+    #[command(subcommand, before_help = examples::UPGRADE)]
+    Upgrade(UpgradeVerb),
     /// Show or change users and their permissions
     #[command(subcommand, before_help = examples::USER)]
     User(UserVerb),

@@ -3,5 +3,6 @@
 pub(crate) mod log_level;
 pub(crate) mod member;
 pub(crate) mod status;
+pub(crate) mod upgrade;
 pub(crate) mod verify;
 pub(crate) mod witness;

@@ -106,7 +106,7 @@ pub(crate) fn ttl(client: &mut Client, globals: &Globals, key: &str, ttl: Option
 /// Returns a key's remaining milliseconds and its lease id, for the JSON fields `ttl_ms` and `owner`.
 pub(crate) fn ttl_and_owner(end: Option<KeyExpiry>) -> (Option<u64>, Option<u64>) {
     match end {
-        Some(KeyExpiry { ends: Expiry::At(_), left_ms }) => (Some(left_ms), None),
+        Some(KeyExpiry { ends: Expiry::At(_) | Expiry::AtLogTime(_), left_ms }) => (Some(left_ms), None),
         Some(KeyExpiry { ends: Expiry::With(owner), .. }) => (None, Some(owner.0)),
         _ => (None, None),
     }
@@ -114,7 +114,7 @@ pub(crate) fn ttl_and_owner(end: Option<KeyExpiry>) -> (Option<u64>, Option<u64>
 
 fn words(end: &KeyExpiry) -> String {
     match end.ends {
-        Expiry::At(_) => format!("ends in {}", status::span(end.left_ms)),
+        Expiry::At(_) | Expiry::AtLogTime(_) => format!("ends in {}", status::span(end.left_ms)),
         Expiry::With(session) => format!("expires with lease {session}"),
         _ => "never expires".to_owned(),
     }

@@ -333,6 +333,8 @@ impl<'u, 'a> Applier<'u, 'a> {
         if batches.iter().flatten().any(|write| write.expected == Index(0)) {
             self.catch_up()?;
         }
+        let needs_rule = batches.iter().flatten().any(|write| write.lifetime.counts_outages());
+        let has_ttl_rules = needs_rule && self.undo.cluster.has_ttl_rules();
         let now_ms = self.undo.cluster.now_ms();
         let mut sent = Vec::new();
         for batch in batches {
@@ -345,7 +347,7 @@ impl<'u, 'a> Applier<'u, 'a> {
             }
             sent.extend(Some(rest).filter(|rest| !rest.is_empty()));
         }
-        let mut transactions: Vec<_> = sent.iter().map(|batch| transaction(batch, now_ms)).collect();
+        let mut transactions: Vec<_> = sent.iter().map(|batch| transaction(batch, now_ms, has_ttl_rules)).collect();
         order::require_owners(&sent, &mut transactions);
         let results = self.undo.cluster.transact_all(&mut transactions);
         let mut refused = Vec::new();
@@ -380,7 +382,7 @@ impl<'u, 'a> Applier<'u, 'a> {
         match write.lifetime {
             _ if write.expected == Index(0) && self.later.keys.contains(&write.key) => Some(Skip::ChangedMeanwhile),
             _ if self.unreadable.contains(&write.key) => Some(Skip::RetiredEncryptionKey),
-            Lifetime::Until(deadline) if deadline <= now_ms => Some(Skip::Expired),
+            Lifetime::Until { deadline, .. } if deadline <= now_ms => Some(Skip::Expired),
             _ => None,
         }
     }
@@ -491,12 +493,15 @@ fn bytes_of(write: &Write) -> usize {
 }
 
 /// Builds the transaction of a batch, with one step for each write. No deadline may have passed at `now_ms`.
-fn transaction(batch: &[Write], now_ms: u64) -> TransactionBuilder {
+fn transaction(batch: &[Write], now_ms: u64, has_ttl_rules: bool) -> TransactionBuilder {
     let mut builder = TransactionBuilder::default();
     for Write { key, expected, value, lifetime, .. } in batch {
         let ttl = match *lifetime {
             Lifetime::Forever => Ttl::Forever,
-            Lifetime::Until(deadline) => Ttl::For(deadline - now_ms),
+            Lifetime::Until { deadline, counts_outages: true } if has_ttl_rules => {
+                Ttl::CountingOutages(deadline - now_ms)
+            }
+            Lifetime::Until { deadline, .. } => Ttl::For(deadline - now_ms),
             Lifetime::Lease(lease) => Ttl::With(lease),
         };
         let fits = match value {

@@ -39,6 +39,10 @@ pub(super) trait Cluster {
     fn id(&mut self) -> ClusterId;
     /// The wall clock in milliseconds since 1970.
     fn now_ms(&self) -> u64;
+    /// That clock minus the cluster's log time, if a node tells it.
+    fn log_time_offset_ms(&mut self) -> Option<i64>;
+    /// Whether the cluster is known to have a rule for each kind of TTL (C-366).
+    fn has_ttl_rules(&mut self) -> bool;
     /// How long ago the moment is from which the TTLs in a [`Change`] count. A replay may have taken minutes since.
     fn history_age_ms(&self) -> u64;
     /// Gives the cluster's other clients the time to react to the writes so far.
@@ -155,7 +159,7 @@ pub(super) struct Remote<'a> {
 impl ChangePage {
     fn of_reply(reply: &Reply<'_>) -> Option<ChangePage> {
         match &reply.body {
-            ReplyBody::Differences(page) => Some(ChangePage::of(page)),
+            ReplyBody::Differences(page) => Some(ChangePage::of(&page.clone().with_trailer(reply.trailer))),
             _ => None,
         }
     }
@@ -186,6 +190,13 @@ impl VersionPage {
 }
 
 impl Remote<'_> {
+    /// Asks the node that has answered last.
+    fn status_counter(&mut self, name: &str) -> Option<u64> {
+        let pipeline = self.client.pipeline();
+        let address = pipeline.address(pipeline.last_answered()).to_owned();
+        self.client.status_of(&address).ok()?.counter(name)
+    }
+
     /// Reads a page whose first key has two values that do not fit into one reply.
     fn large_change(&mut self, span: Span<'_>) -> Result<ChangePage, Error> {
         let mut page = self.call_all([Request::NextDifference(span)].into_iter(), ChangePage::of_reply).remove(0)?;
@@ -234,6 +245,15 @@ impl Cluster for Remote<'_> {
 
     fn now_ms(&self) -> u64 {
         jiff::Timestamp::now().as_millisecond().try_into().unwrap_or(0)
+    }
+
+    fn log_time_offset_ms(&mut self) -> Option<i64> {
+        let log_time = self.status_counter(health::LOG_TIME_COUNTER)?;
+        self.now_ms().checked_signed_diff(log_time)
+    }
+
+    fn has_ttl_rules(&mut self) -> bool {
+        self.status_counter("feature_level") >= Some(protocol::downtime::TTL_RULES_LEVEL.into())
     }
 
     fn history_age_ms(&self) -> u64 {

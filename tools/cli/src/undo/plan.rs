@@ -10,8 +10,8 @@
 //! | - | one record for each write |
 //!
 //! A record is its length (4), its CRC-32C (4) and its bytes. Those of a write are the expected revision (8), the old
-//! create revision (8), a deadline or a lease (8), the kind (1: 0 removal, 1 permanent, 2 with a deadline, 3 with a
-//! lease), the key's length (4), the key and the value.
+//! create revision (8), a deadline or a lease (8), the kind (1: 0 removal, 1 permanent, 2 with a deadline that counts
+//! outages, 3 with a lease, 4 with a deadline that does not), the key's length (4), the key and the value.
 
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
@@ -63,8 +63,12 @@ pub(super) struct Write {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Lifetime {
     Forever,
-    /// The key expires at this time, in milliseconds since 1970. A plan may be continued much later.
-    Until(u64),
+    Until {
+        /// Milliseconds since 1970. A plan may be continued much later.
+        deadline: u64,
+        /// The TTL follows the rule of the Redis port (C-366).
+        counts_outages: bool,
+    },
     Lease(SessionId),
 }
 
@@ -154,10 +158,19 @@ impl Tally {
 
 impl Lifetime {
     fn of(expiry: KeyExpiry, now_ms: u64) -> Lifetime {
-        match expiry.ends {
-            Expiry::At(_) => Lifetime::Until(now_ms.saturating_add(expiry.left_ms)),
-            ends => ends.lease().map_or(Lifetime::Forever, Lifetime::Lease),
+        if expiry.ends.has_deadline() {
+            return Lifetime::until(now_ms.saturating_add(expiry.left_ms), expiry.ends);
         }
+        expiry.ends.lease().map_or(Lifetime::Forever, Lifetime::Lease)
+    }
+
+    /// A deadline with the rule of a key that has had this expiry.
+    pub(super) fn until(deadline: u64, like: Expiry) -> Lifetime {
+        Lifetime::Until { deadline, counts_outages: matches!(like, Expiry::At(_)) }
+    }
+
+    pub(super) fn counts_outages(self) -> bool {
+        matches!(self, Lifetime::Until { counts_outages: true, .. })
     }
 }
 
@@ -167,7 +180,7 @@ impl Write {
         let Some(Stored { entry, expiry }) = stored else { return self.value.is_none() };
         let lives_alike = match (self.lifetime, Lifetime::of(*expiry, now_ms)) {
             // A TTL stands still during an outage, so the undo's own write may end later than it was planned to.
-            (Lifetime::Until(planned), Lifetime::Until(found)) => {
+            (Lifetime::Until { deadline: planned, .. }, Lifetime::Until { deadline: found, .. }) => {
                 planned.saturating_sub(found) <= DEADLINE_TOLERANCE_MS
             }
             (planned, found) => planned == found,
@@ -179,7 +192,7 @@ impl Write {
         let (kind, number) = match self.lifetime {
             _ if self.value.is_none() => (0, 0),
             Lifetime::Forever => (1, 0),
-            Lifetime::Until(deadline) => (2, deadline),
+            Lifetime::Until { deadline, counts_outages } => (if counts_outages { 2 } else { 4 }, deadline),
             Lifetime::Lease(lease) => (3, lease.0),
         };
         [self.expected.0, self.created.0, number]
@@ -200,7 +213,7 @@ impl Write {
         let (key, value) = record.split_at_checked(key_bytes as usize)?;
         let lifetime = match kind {
             0 | 1 => Lifetime::Forever,
-            2 => Lifetime::Until(number),
+            2 | 4 => Lifetime::Until { deadline: number, counts_outages: kind == 2 },
             3 if number > 0 => Lifetime::Lease(SessionId(number)),
             _ => return None,
         };

@@ -316,6 +316,11 @@ impl<'u, 'a> Planner<'u, 'a> {
             Some(_) => Expiry::With(named.get(&expiry.lease_name()).copied().unwrap_or_default()),
             None => expiry,
         };
+        // Without an offset, no key lives too long, because both times only lag.
+        let of_key_time = backup.offset_ms.unwrap_or(0);
+        // The cluster's own log time has run on since the backup, and depends on no wall clock.
+        let of_own_log_time = if is_own { self.undo.cluster.log_time_offset_ms() } else { None };
+        let of_log_time = of_own_log_time.unwrap_or(of_key_time.saturating_add_unsigned(backup.downtime_ms));
         let mut comparison = Comparison { next: Some(selection.from.clone()), ..Comparison::default() };
         let mut result = Ok(());
         let mut has_keys = false;
@@ -328,17 +333,16 @@ impl<'u, 'a> Planner<'u, 'a> {
                 return result.is_ok();
             }
             has_keys = true;
-            has_ttls |= matches!(expiry, Expiry::At(_));
+            has_ttls |= expiry.has_deadline();
             let wanted = Wanted {
                 value: item.versioned.value.to_vec(),
                 revision: if is_own { item.versioned.revision } else { Index(0) },
                 create_revision: item.versioned.create_revision,
                 expiry: translated(expiry),
-                deadline_ms: if let Expiry::At(time) = expiry {
-                    // Without an offset, no key lives too long, because key time only lags.
-                    time.0.saturating_add_signed(backup.offset_ms.unwrap_or(0))
-                } else {
-                    0
+                deadline_ms: match expiry {
+                    Expiry::At(time) => time.0.saturating_add_signed(of_key_time),
+                    Expiry::AtLogTime(time) => time.0.saturating_add_signed(of_log_time),
+                    _ => 0,
                 },
                 unmarked: None,
             };

@@ -153,8 +153,8 @@ impl<'a> Rules<'a> {
             (Some(_), _) if !self.arguments.leased => return Err(Skip::Leased),
             (Some(lease), _) if self.live_leases.contains(&lease) => Lifetime::Lease(lease),
             (Some(_), _) => return Err(Skip::LeaseEnded),
-            (None, Some(&Wanted { expiry: Expiry::At(_), deadline_ms, .. })) => {
-                (deadline_ms > cluster.now_ms()).then_some(Lifetime::Until(deadline_ms)).ok_or(Skip::Expired)?
+            (None, Some(&Wanted { deadline_ms, .. })) if old.has_deadline() => {
+                (deadline_ms > cluster.now_ms()).then_some(Lifetime::until(deadline_ms, old)).ok_or(Skip::Expired)?
             }
             (None, _) => Lifetime::Forever,
         };
@@ -233,7 +233,7 @@ pub(super) fn is_back(now_ms: u64, key: &[u8], wanted: Option<&Wanted>, present:
     };
     let expires_alike = match (wanted.expiry, expiry.ends) {
         (old, new) if old == new => true,
-        (Expiry::At(_), Expiry::At(_)) => {
+        (old, new) if old.has_deadline() && new.has_deadline() => {
             let deadline_ms = now_ms.saturating_add(expiry.left_ms);
             deadline_ms.abs_diff(wanted.deadline_ms) <= DEADLINE_TOLERANCE_MS
         }

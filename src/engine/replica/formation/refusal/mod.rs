@@ -57,7 +57,7 @@ pub enum NotAdmitted {
     MissingStart(NodeId),
     /// Another process with the peer's disk id answers at the member's recorded address (C-77).
     Copy(NodeId),
-    /// The peer's version is older than 0.9.0 (C-36).
+    /// The peer's version is older than 0.10.0 (C-36).
     OldVersion(NodeId),
     /// The peer's version does not support the cluster's feature level (C-36).
     LacksLevel { node: NodeId, level: u32 },

@@ -1,5 +1,6 @@
 //! Holds the sentences of the refusals against the facts that a refused node must read from them.
 
+use protocol::cause::FindingCause;
 use protocol::phrases::{self, RefusalFacts};
 
 use super::texts::ConfiguredBy;
@@ -50,20 +51,28 @@ fn each_sentence_gives_the_refused_node_the_facts_of_its_refusal() {
         };
         for peer in [ConfiguredBy::Settings, ConfiguredBy::EtcdFlags] {
             let sent = refusal.finding(peer);
-            assert_eq!(phrases::causes_of_finding(&sent.text), sent.causes, "{}", sent.text);
+            let advice = sent.causes.iter().find(|cause| matches!(cause, FindingCause::Advises { .. }));
+            assert_eq!(phrases::advice(&sent.text).as_ref(), advice, "{}", sent.text);
             assert_eq!(ReceivedRefusal::decode(REFUSED, Some(REFUSING), &sent.text).facts, facts, "{}", sent.text);
         }
     }
 }
 
-/// A report about the cluster merges the findings of both versions.
+/// A report about the cluster merges the findings of both nodes by their explanations.
 #[test]
-fn a_refused_node_shows_the_same_causes_as_one_of_0_9_0() {
+fn a_refused_node_shows_the_explanation_that_it_was_sent() {
+    let explanation = |finding: &health::Finding| {
+        finding.causes.iter().find_map(|cause| match cause {
+            FindingCause::Refuses(refusal) | FindingCause::RefusedBy(refusal) => {
+                Some((refusal.span, finding.text[refusal.why_at as usize..].to_owned()))
+            }
+            _ => None,
+        })
+    };
     for refusal in all_refusals() {
-        for (own, by) in [(REFUSED, Some(REFUSING)), (NodeId(9), Some(REFUSING)), (REFUSED, None)] {
-            let shown = ReceivedRefusal::decode(own, by, &refusal.to_string()).finding;
-            assert_eq!(phrases::causes_of_finding(&shown.text), shown.causes, "{}", shown.text);
-        }
+        let sent = refusal.finding(ConfiguredBy::Settings);
+        let shown = ReceivedRefusal::decode(REFUSED, Some(REFUSING), &sent.text).finding;
+        assert!(explanation(&sent).is_none_or(|why| Some(why) == explanation(&shown)), "{}", shown.text);
     }
     let shown = ReceivedRefusal::decode(REFUSED, Some(REFUSING), &NotAdmitted::NotAMember(REFUSED).to_string()).finding;
     assert_eq!(shown.text, "node 2 refuses this node: it is not a member of this cluster");

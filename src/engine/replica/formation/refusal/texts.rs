@@ -143,8 +143,8 @@ impl NotAdmitted {
                  {PERMANENT_REFUSAL}. For a drill, use `raftkv snapshot restore` with other addresses"
             ),
             NotAdmitted::OldVersion(node) => format!(
-                "node {node} runs a raftkv before 0.9.0, which cannot be in a cluster with a later one. Either upgrade \
-                 all nodes to 0.9.0 first, one at a time, or stop all nodes and start them with the newest version"
+                "node {node} runs a raftkv before 0.10.0, which cannot be in a cluster with this version. Either \
+                 upgrade all nodes to 0.10.0 first, one at a time, or stop all nodes and start them with the newest version"
             ),
             NotAdmitted::LacksLevel { node, level } => format!(
                 "the cluster has feature level {level}, which the raftkv of node {node} does not support. Upgrade \

@@ -22,7 +22,8 @@ impl Rig {
 
 #[test]
 fn the_first_large_request_needs_no_hold_c260() {
-    let mut rig = cluster(&[2048 * MIB; 3]);
+    let mut rig = Rig::unformed(3);
+    rig.lead_at_base_level();
     rig.replicas[0].set_level_held(true);
     assert_eq!(rig.put_large(0, 2), NO_LEVEL, "the level is held");
     rig.replicas[0].set_level_held(false);
@@ -35,10 +36,18 @@ fn the_first_large_request_needs_no_hold_c260() {
 }
 
 #[test]
+fn the_first_large_request_waits_for_all_reports_of_memory_at_level_12_too_c260() {
+    let mut rig = Rig::unformed(3);
+    rig.cut.insert(2);
+    rig.lead();
+    assert_eq!((rig.level(), rig.put_large(0, 2)), (12, NO_LEVEL));
+}
+
+#[test]
 fn the_member_with_the_least_memory_limits_a_large_request_c262() {
     let mut rig = cluster(&[2048 * MIB, 2048 * MIB, 256 * MIB]);
     assert_eq!(rig.put_large(0, 3), TOO_LARGE);
-    assert!(rig.level() < LARGE_LEVEL, "a refused request raises nothing");
+    assert!(!rig.replicas[0].store().may_have_large_values(), "a refused request changes nothing");
     assert!(is_done(rig.put_large(0, 2)));
     rig.cut_off(2);
     assert_eq!(rig.put_large(0, 3), TOO_LARGE, "the member will return");

@@ -5,7 +5,7 @@ const [STEP_MS, KEPT_MS] = [2000, 900_000];
 const SPANS_MS = [60_000, 300_000, KEPT_MS];
 const EVENTS_SHOWN = 100;
 
-// A node sends an event as a kind and a sentence, like version 0.9.0. Only these three tests read the sentence.
+// A node sends an event as a kind and a sentence. Only these three tests read the sentence.
 // Under load, each node takes a snapshot every few seconds.
 const isRoutine = (event) => event.kind === "snapshot" && event.text.includes("took a snapshot");
 const isNewLeader = (event) => event.kind === "election" && event.text.includes("leads in");
@@ -129,8 +129,7 @@ function drawPlots(timeline, nodes, spanMs) {
   const { details, id } = leaderOf(nodes.filter((node) => node.details)) ?? nodes.find((node) => node.details) ?? {};
   if (!details) return;
   const share = (bytes, limit) => ({ limit, remark: `${bytes >= limit / 100 ? Math.round((100 * bytes) / limit) : "<1"}% of ${size(limit)}` });
-  // An older version has no ledger.
-  const keysOf = (sample) => sample?.memory?.keys ?? sample?.state_bytes;
+  const keysOf = (sample) => sample?.memory?.keys;
   draw(plots.keys, ofNodes(keysOf), share(keysOf(timeline.newest(id)), details.keys_bytes_max));
   const part = (name, color) => ({ name, color, values: steps.map(({ samples }) => samples.get(id)?.memory?.[name] ?? null) });
   const remark = `node ${id}${details.memory_bytes ? `, ${size(details.memory_bytes)}` : ""}`;

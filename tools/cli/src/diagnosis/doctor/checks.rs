@@ -362,24 +362,25 @@ mod tests {
     #[test]
     fn a_lost_disk_is_one_problem() {
         use health::{Finding, Kind};
+        use protocol::cause::{FindingCause, PeerRefusal, RefusalSpan};
         use protocol::reply::{NodeStatus, Role};
         use protocol::{ClusterId, NodeId};
 
-        let node = |id, role, findings: &[(Kind, &str)]| {
+        let node = |id, role, findings: Vec<Finding>| {
             let mut status = NodeStatus { id: NodeId(id), cluster: ClusterId(1), role, ..NodeStatus::default() };
-            let finding = |&(kind, text): &(Kind, &str)| Finding {
-                causes: protocol::phrases::causes_of_finding(text),
-                ..Finding::new(kind, text)
-            };
-            Finding::report(findings.iter().map(finding).collect(), &mut status);
+            Finding::report(findings, &mut status);
             Row { id: Some(id), address: String::new(), status: Some(status), denied: None }
         };
-        let refuses = (Kind::Refused, "refused node 2: its disk is new");
-        let refused = ["node 0 refuses this node: its disk is new", "node 1 refuses this node: its disk is new"];
+        let refusal = |head: &str, cause: fn(PeerRefusal) -> FindingCause, peer| {
+            let refusal = PeerRefusal::explained_after(head, NodeId(peer), RefusalSpan::Indefinite);
+            Finding::new(Kind::Refused, format!("{head}its disk is new")).because(cause(refusal))
+        };
+        let refuses = || refusal("refused node 2: ", FindingCause::Refuses, 2);
+        let refused = [0, 1].map(|by| refusal(&format!("node {by} refuses this node: "), FindingCause::RefusedBy, by));
         let checks = of_statuses(&[
-            node(0, Role::Leader, &[refuses, (Kind::Replacement, "it is replaced in 296 s")]),
-            node(1, Role::Follower, &[refuses]),
-            node(2, Role::Follower, &refused.map(|text| (Kind::Refused, text))),
+            node(0, Role::Leader, vec![refuses(), Finding::new(Kind::Replacement, "it is replaced in 296 s")]),
+            node(1, Role::Follower, vec![refuses()]),
+            node(2, Role::Follower, refused.into()),
         ]);
         let failed =
             Vec::from_iter(checks.iter().filter(|check| check.result != Severity::Ok).map(|check| &check.text));

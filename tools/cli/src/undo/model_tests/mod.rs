@@ -245,7 +245,7 @@ impl Model<'_> {
     fn save_backup(&self, revision: Index) -> Form {
         let file = self.dir.join(format!("{}-{}.snap", self.seed, self.typed.len()));
         let record = |(key, value): (&String, &Value)| {
-            let deadline = if let Expiry::At(time) = value.expiry { time.0 } else { 0 };
+            let deadline = if let Expiry::AtLogTime(time) = value.expiry { time.0 } else { 0 };
             (key.clone(), value.text.clone(), deadline, value.expiry.lease().unwrap_or_default().0)
         };
         let records: Vec<_> = self.keys_at(revision).iter().map(record).collect();
@@ -510,7 +510,7 @@ fn open_backup(file: &Path, _: &crate::ArchiveArgs, _: Option<&Point>, _: &Path)
             let expiry = match (*deadline, *lease) {
                 (0, 0) => Expiry::Never,
                 (0, lease) => Expiry::With(SessionId(lease)),
-                (deadline, _) => Expiry::At(LogTime(deadline)),
+                (deadline, _) => Expiry::AtLogTime(LogTime(deadline)),
             };
             let key = key.as_bytes();
             let versioned =
@@ -529,6 +529,7 @@ fn open_backup(file: &Path, _: &crate::ArchiveArgs, _: Option<&Point>, _: &Path)
         time: None,
         dated: None,
         offset_ms,
+        downtime_ms: 0,
         read: Box::new(read),
     })
 }

@@ -341,7 +341,10 @@ impl World {
     fn range(&self, from: &[u8], to: &[u8]) -> Vec<(Vec<u8>, Stored)> {
         let mut reader = self.store.reader();
         let pinned = reader.pin();
-        let stored = |versioned, ends| Stored { entry: owned(&versioned), expiry: expiry_at(ends, self.log_time) };
+        let stored = |versioned, ends| Stored {
+            entry: owned(&versioned),
+            expiry: expiry_at(ends, self.store.clock(self.log_time)),
+        };
         let items = pinned.range(from, upper_bound(to)).with_expiry();
         items.map(|(item, ends)| (item.key.to_vec(), stored(item.versioned, ends))).collect()
     }
@@ -398,6 +401,14 @@ impl Cluster for World {
         START_MS + self.log_time.0
     }
 
+    fn log_time_offset_ms(&mut self) -> Option<i64> {
+        Some(START_MS.cast_signed())
+    }
+
+    fn has_ttl_rules(&mut self) -> bool {
+        true
+    }
+
     /// The history is as old as that of an archive whose replay takes a minute.
     fn history_age_ms(&self) -> u64 {
         self.log_time.0.min(60_000)
@@ -447,7 +458,7 @@ impl Cluster for World {
     fn change_pages(&mut self, spans: &[Span<'_>]) -> Vec<Result<ChangePage, Error>> {
         self.at_once(spans.iter(), |world, span| {
             world.request(span.from)?;
-            let then = LogTime(world.log_time.0 - world.history_age_ms());
+            let then = world.store.clock(LogTime(world.log_time.0 - world.history_age_ms()));
             world.read(|timeline| Ok(ChangePage::of(&timeline.differences(span, then)?)))
         })
     }
