@@ -3,7 +3,7 @@
 use protocol::reply::OpenLease;
 use protocol::transaction::Ttl;
 use protocol::users::Rights;
-use protocol::{LogTime, SessionId, UserId};
+use protocol::{Index, LogTime, SessionId, UserId};
 
 use super::Store;
 use crate::limits;
@@ -19,6 +19,8 @@ pub enum NamedLeaseQuery {
 /// The answer to a [`NamedLeaseQuery`]. The fields that the query does not ask for are empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NamedLeases {
+    /// The last entry that was applied then.
+    pub applied: Index,
     /// `None` if the user may not list them.
     pub names: Option<Vec<u64>>,
     pub lease: Option<OpenLease>,
@@ -35,18 +37,19 @@ impl NamedLeaseQuery {
 
 impl Store {
     pub fn named_leases(&self, query: &NamedLeaseQuery, log_time: LogTime) -> NamedLeases {
+        let nothing = NamedLeases { applied: self.applied(), ..NamedLeases::default() };
         let (name, keys_from) = match query {
-            NamedLeaseQuery::Names(user) => return NamedLeases { names: self.names(*user), ..NamedLeases::default() },
+            NamedLeaseQuery::Names(user) => return NamedLeases { names: self.names(*user), ..nothing },
             NamedLeaseQuery::Lease { name, keys_from } => (name, keys_from),
         };
         let Some(id) = self.expiries.named_expiry(Ttl::Named(*name)).and_then(|expiry| expiry.lease()) else {
-            return NamedLeases::default();
+            return nothing;
         };
         let keys = keys_from.iter().flat_map(|from| self.expiries.keys_of_named(id, from));
         NamedLeases {
-            names: None,
             lease: self.leases(UserId::LOCAL, SessionId(id.0 - 1), log_time).next(),
             keys: keys.take(limits::LEASES_PER_PAGE).map(Into::into).collect(),
+            ..nothing
         }
     }
 

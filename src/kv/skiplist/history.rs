@@ -130,10 +130,11 @@ impl<'a> History<'a> {
         self.store_revision_at(Index(u64::MAX))
     }
 
-    /// Returns the store revision as of the entry at `index`, but not less than the first revision of the history.
+    /// Returns the store revision as of the entry at `index`. If that is compacted, it returns a later revision up to
+    /// `index`, at which the keys were the same.
     pub fn store_revision_at(&self, index: Index) -> Index {
         let last = self.log.last_revision_up_to(index.0.min(self.state.revision()));
-        Index(last.unwrap_or(0)).max(self.bounds.first())
+        Index(last.unwrap_or(0)).max(self.bounds.first().min(index))
     }
 
     /// Returns the state at `revision`.

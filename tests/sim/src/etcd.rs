@@ -53,7 +53,7 @@ struct Call {
 
 #[derive(Debug)]
 enum Ask {
-    /// With `if_modified_at`, a Txn that compares the key's mod revision.
+    /// With `if_modified_at`, a Txn that compares the key's mod revision, and lists all keys if that fails.
     Put { key: Vec<u8>, value: Vec<u8>, if_modified_at: Option<u64> },
     /// Lists all keys at this revision, or as they are now.
     Range(Option<u64>),
@@ -210,7 +210,8 @@ impl Ask {
                 let put = new().with_bytes(1, key).with_bytes(2, value);
                 let Some(revision) = if_modified_at else { return ("/etcdserverpb.KV/Put", put) };
                 let compare = new().with_number(2, 2).with_bytes(3, key).with_number(6, *revision);
-                ("/etcdserverpb.KV/Txn", new().with_bytes(1, compare).with_bytes(2, new().with_bytes(2, put)))
+                let txn = new().with_bytes(1, compare).with_bytes(2, new().with_bytes(2, put));
+                ("/etcdserverpb.KV/Txn", txn.with_bytes(3, new().with_bytes(1, range())))
             }
             Ask::Range(past) => ("/etcdserverpb.KV/Range", range().with_number(4, past.unwrap_or(0))),
             Ask::Watch(seen) => {
@@ -237,9 +238,10 @@ impl Call {
         let mut expected = String::new();
         let (rule, is_right) = match &mut self.ask {
             Ask::Put { key, value, if_modified_at: Some(expected) } if reply.number(2) == 0 => {
-                let is_right = modified_at(model, key, revision) != *expected;
+                let is_right = modified_at(model, key, revision) != *expected
+                    && is_listing_at(&reply.nested(3).nested(1), model, revision);
                 oracle.never_written(value.clone());
-                ("C-89: a Txn takes the right branch", is_right)
+                ("C-89, C-91: a Txn fails and lists the keys at the revision of its header", is_right)
             }
             Ask::Put { key, value, if_modified_at } => {
                 base::mark!("simulation: etcd write answered");
@@ -252,9 +254,7 @@ impl Call {
             }
             Ask::Range(past) => {
                 base::mark!("simulation: etcd listing answered");
-                let stored = model.range_at(FROM, past.unwrap_or(revision)).take_while(|(key, _)| &key[..] < TO);
-                let stored = stored.map(|(key, stored)| (stored.revision, key.clone(), stored.value.clone()));
-                ("C-91: a listing shows one revision", stored.eq(reply.all(2).map(|listed| version(&listed))))
+                ("C-91: a listing shows one revision", is_listing_at(reply, model, past.unwrap_or(revision)))
             }
             Ask::Watch(seen) => {
                 let after = *seen.get_or_insert(revision);
@@ -277,6 +277,13 @@ impl Call {
             violated(rule, node, format!("{:?} at {revision}{expected}: {}", self.ask, reply.0.escape_ascii()));
         }
     }
+}
+
+/// Whether a `RangeResponse` has the keys of this revision.
+fn is_listing_at(listing: &Message, model: &Model, revision: u64) -> bool {
+    let stored = model.range_at(FROM, revision).take_while(|(key, _)| &key[..] < TO);
+    let stored = stored.map(|(key, stored)| (stored.revision, key.clone(), stored.value.clone()));
+    stored.eq(listing.all(2).map(|listed| version(&listed)))
 }
 
 /// A watch may be cancelled as compacted only if the history has lost a change that the watch has not received.

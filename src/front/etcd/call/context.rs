@@ -297,6 +297,11 @@ impl<'a> Context<'a> {
         self.header_at(revision)
     }
 
+    /// The header of a reply that shows the state after the entry at `index` (C-91).
+    pub fn header_of_entry(&mut self, index: Index) -> Header {
+        self.header_at(self.history.map_or(Index(1), |history| history.store_revision_at(index)))
+    }
+
     /// The header of a reply that does not wait for the replay of the log. The store revision says nothing about the
     /// node's data until then. The log's last index does, because every revision is an index.
     pub fn header_of_node(&mut self) -> Header {

@@ -51,8 +51,8 @@ pub enum Task {
     Lease(u64),
     /// The name of the lease that is being granted to a user who may write no key.
     LeaseOfReader(u64),
-    /// The encoded keys of a lease so far, and the key at which they continue.
-    LeaseKeys(Vec<u8>, Box<[u8]>),
+    /// The encoded keys of a lease so far, the key at which they continue, and the entry that the first page shows.
+    LeaseKeys(Vec<u8>, Box<[u8]>, Option<protocol::Index>),
     Hashing {
         revision: Index,
         from: Vec<u8>,
@@ -162,7 +162,7 @@ impl Work {
         match &self.task {
             Task::Listing(listing, _) | Task::Streaming(listing, _) => listing.held(),
             Task::Replying(tree, _) => tree.held(),
-            Task::LeaseKeys(keys, _) => keys.len(),
+            Task::LeaseKeys(keys, ..) => keys.len(),
             _ => 0,
         }
     }

@@ -171,8 +171,7 @@ fn change(
     let executed = run(context, &mut work.operation, |_, builder| {
         (!key.is_empty() && build(builder)).then_some(None).ok_or(Status::EMPTY_KEY)
     })?;
-    let revision = context.history()?.store_revision_at(executed.revision);
-    HeaderResponse::write(&mut reply.bytes).header(&context.header_at(revision));
+    HeaderResponse::write(&mut reply.bytes).header(&context.header_of_entry(executed.revision));
     Ok(executed.held)
 }
 

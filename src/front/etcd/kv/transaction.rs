@@ -168,7 +168,9 @@ fn compile_and_run(
         let mut compiler = Compiler { context, operations: Operations::default(), is_linearizable: false };
         compiler.compile(request, builder)?;
         if compiler.operations.writes == 0 {
-            return Ok(Some(if compiler.is_linearizable { ReadMode::Linearizable } else { ReadMode::Local }));
+            // Programs use a transaction that only compares as a fence.
+            let is_serializable = compiler.operations.listings > 0 && !compiler.is_linearizable;
+            return Ok(Some(if is_serializable { ReadMode::Local } else { ReadMode::Linearizable }));
         }
         if bytes > compiler.context.shared.settings.request_bytes_max {
             return Err(Status::TOO_LARGE);

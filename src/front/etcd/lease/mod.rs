@@ -95,8 +95,7 @@ pub fn revoke(context: &mut Context<'_>, request: &[u8], work: &mut Work, reply:
     work.task = Task::Lease(id);
     match context.write(&mut work.operation, &Command::CloseLease { lease: SessionId(id) })? {
         Operation::Written(WriteResult::Done(Outcome::SessionClosed, revision)) => {
-            let revision = context.history()?.store_revision_at(revision);
-            HeaderResponse::write(&mut reply.bytes).header(&context.header_at(revision));
+            HeaderResponse::write(&mut reply.bytes).header(&context.header_of_entry(revision));
             Ok(())
         }
         other => Err(other.failure()),
@@ -110,12 +109,13 @@ pub fn time_to_live(context: &mut Context<'_>, request: &[u8], work: &mut Work, 
         if request.keys {
             context.claim_at_most(LEASES_PER_PAGE * KEY_BYTES_MAX)?;
         }
-        work.task = Task::LeaseKeys(Vec::new(), Box::default());
+        work.task = Task::LeaseKeys(Vec::new(), Box::default(), None);
     }
-    let Task::LeaseKeys(keys, from) = &mut work.task else { unreachable!("set above") };
-    let lease = loop {
+    let Task::LeaseKeys(keys, from, first_page) = &mut work.task else { unreachable!("set above") };
+    let (lease, applied) = loop {
         let query = NamedLeaseQuery::Lease { name, keys_from: request.keys.then(|| from.clone()) };
         let found = context.leases(&mut work.operation, 0, &query, ReadMode::Linearizable)?;
+        let applied = *first_page.get_or_insert(found.applied);
         for key in &found.keys {
             context.check_read(KeyRange::single(key))?;
             LeaseTimeToLiveResponse::write(keys).keys(key);
@@ -131,10 +131,10 @@ pub fn time_to_live(context: &mut Context<'_>, request: &[u8], work: &mut Work, 
         }
         match found.keys.last() {
             Some(last) if found.keys.len() == LEASES_PER_PAGE => *from = [last, &[0][..]].concat().into(),
-            _ => break found.lease,
+            _ => break (found.lease, applied),
         }
     };
-    let response = LeaseTimeToLiveResponse::write(&mut reply.bytes).header(&context.header()).id(name);
+    let response = LeaseTimeToLiveResponse::write(&mut reply.bytes).header(&context.header_of_entry(applied)).id(name);
     let Some(lease) = lease else {
         response.ttl(-1_i64);
         return Ok(());
@@ -152,7 +152,7 @@ pub fn list(context: &mut Context<'_>, _: &[u8], work: &mut Work, reply: &mut Re
     let query = NamedLeaseQuery::Names(context.user());
     let found = context.leases(&mut work.operation, 0, &query, ReadMode::Linearizable)?;
     let names = found.names.ok_or(Status::PERMISSION_DENIED)?;
-    let mut response = LeaseLeasesResponse::write(&mut reply.bytes).header(&context.header());
+    let mut response = LeaseLeasesResponse::write(&mut reply.bytes).header(&context.header_of_entry(found.applied));
     for name in names {
         response = response.leases(&Listed(name));
     }

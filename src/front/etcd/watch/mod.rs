@@ -199,7 +199,7 @@ impl Watches {
             let position = context.service.watch_position(context.connection, tag(context.stream, number));
             let position = position.filter(|_| context.service.are_watches_confirmed()).unwrap_or_default();
             let revision = history.store_revision_at(position);
-            if (watch.before_start..=position).contains(&revision) {
+            if revision >= watch.before_start.max(history.bounds().first()) {
                 begin(context, revision, watch.id, reply);
                 self.announced = self.announced.max(revision);
             }
@@ -330,9 +330,9 @@ impl Watches {
             context.service.watch_position(context.connection, tag(context.stream, number)).unwrap_or_default()
         };
         let known = self.numbers().map(position).min().unwrap_or(context.pinned.applied());
-        let revision = context.history()?.store_revision_at(known);
-        if revision > known
-            || revision < self.announced
+        let history = context.history()?;
+        let revision = history.store_revision_at(known);
+        if revision < self.announced.max(history.bounds().first())
             || self.watches.values().any(|watch| watch.before_start > revision)
         {
             return Err(Halt::Wait);

@@ -185,3 +185,41 @@ fn auto_compaction_keeps_the_revisions_that_were_current_within_the_retention_c8
     let findings = cluster.nodes[0].replica.published().findings(cluster.now);
     assert!(!format!("{findings:?}").contains("HistoryShort"), "the operator has chosen it: {findings:?}");
 }
+
+/// Sends a call to node 1, which then hears nothing until the key `k` is removed and the history is compacted. Returns
+/// the reply, and the revision of the removal.
+fn reply_before_removal(method: &str, request: &Message) -> (Message, u64) {
+    let mut server = Raftkv::at(1, MemoryCluster::new(3));
+    server.cluster.execute(&Command::Update { key: b"k", value: b"holder" });
+    let (socket, mut connection) = (server.connect(), Connection::new());
+    connection.exchange(&mut server, socket);
+    let stream = connection.open(&format!("/etcdserverpb.{method}"), None);
+    connection.send(stream, request);
+    connection.close(stream);
+    server.send(socket, &connection.take_output());
+    server.cluster.run(1);
+    server.cluster.nodes[1].is_cut_off = true;
+    server.cluster.execute(&Command::Remove { key: b"k" });
+    let removal = server.cluster.nodes[0].replica.store().applied().0;
+    server.cluster.execute(&Command::History(HistoryAction::Compact(EVERYTHING)));
+    server.cluster.nodes[1].is_cut_off = false;
+    server.wait(1);
+    match connection.exchange(&mut server, socket).remove(0) {
+        (_, Received::Message(reply)) => (reply, removal),
+        (_, Received::Status(_, text)) => panic!("{text}"),
+    }
+}
+
+/// Counterexample: the header names the compaction, and a watch from there waits for the removal for ever.
+#[test]
+fn a_reply_names_a_revision_that_has_its_keys_although_a_compaction_is_applied_with_it_c91() {
+    let new = Message::default;
+    let is_missing = new().with_number(2, 1).with_bytes(3, "k").with_number(5, 0);
+    let put = new().with_bytes(2, new().with_bytes(1, "k").with_bytes(2, "me"));
+    let get = new().with_bytes(1, new().with_bytes(1, "k"));
+    let request = new().with_bytes(1, is_missing).with_bytes(2, put).with_bytes(3, get);
+    let (reply, removal) = reply_before_removal("KV/Txn", &request);
+    let listing = reply.nested(3).nested(1);
+    assert_eq!(listing.nested(2).nested(5).0, b"holder");
+    assert!([reply, listing].iter().all(|reply| reply.nested(1).number(3) < removal));
+}

@@ -72,6 +72,11 @@ impl Raftkv {
         Raftkv { cluster, node, sockets: Vec::new(), reader, revisions: vec![first.0 as i64] }
     }
 
+    /// Queues bytes for the node, without running it.
+    pub fn send(&mut self, socket: Socket, bytes: &[u8]) {
+        self.cluster.send(self.sockets[socket], bytes);
+    }
+
     fn change_user(&mut self, name: &str, action: UserAction<'_>) {
         self.cluster.execute(&Command::ChangeUsers(UserChange { name, action }));
     }

@@ -196,3 +196,23 @@ fn a_survivor_that_has_fallen_behind_gives_no_backup_c41f() {
     let reply = Player::new(Raftkv::at(1, cluster)).play("Maintenance/Snapshot").remove(0);
     assert!(reply.contains("lacks a part of the log"), "{reply}");
 }
+
+/// Counterexample: a member that is cut off confirms a former holder.
+#[test]
+fn a_transaction_is_served_locally_only_if_it_has_ranges_and_all_ask_for_that_c91() {
+    let compare = "compare{target=VALUE key=\"k\" value=\"former\"}";
+    let serializable = "success{range{key=\"k\" serializable=true}}";
+    let calls = [
+        (compare.to_owned(), false),
+        (String::new(), false),
+        (format!("{compare} {serializable} failure{{range{{key=\"k\"}}}}"), false),
+        (format!("{compare} {serializable}"), true),
+    ];
+    for (call, is_local) in calls {
+        let mut client = Player::new(Raftkv::at(1, MemoryCluster::new(3)));
+        client.play("KV/Put key=\"k\" value=\"former\"");
+        cut_off(&mut client.server.cluster);
+        client.server.cluster.execute(&Command::Remove { key: b"k" });
+        assert_eq!(!client.play(&format!("KV/Txn {call}")).is_empty(), is_local, "{call}");
+    }
+}
