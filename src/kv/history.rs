@@ -120,12 +120,19 @@ impl Applying<'_> {
                     is_trimmed: false,
                 })
             }
-            (HistoryAction::Off, Some(_)) => None,
+            (HistoryAction::Off, Some(_)) => {
+                self.list.forget(revision);
+                None
+            }
             (HistoryAction::Compact(_) | HistoryAction::Trim(_), None) => {
                 return Outcome::HistoryRefused(Refusal::HistoryOff);
             }
             (HistoryAction::Compact(to) | HistoryAction::Trim(to), Some(bounds)) => {
                 let compacted = if to == EVERYTHING { revision } else { to };
+                // This also holds for changes that a trim has discarded already.
+                if matches!(action, HistoryAction::Compact(_)) && compacted <= revision {
+                    self.list.forget(compacted);
+                }
                 if compacted <= bounds.compacted {
                     return Outcome::HistoryRefused(Refusal::Compacted);
                 } else if compacted > revision {

@@ -2,7 +2,6 @@
 //! an entry replaces them as a whole, so readers and snapshots can share them without a lock.
 
 mod changes;
-mod ended;
 mod needs;
 mod permissions;
 mod prediction;
@@ -11,6 +10,7 @@ mod roles;
 #[cfg(all(test, not(loom)))]
 mod tests;
 mod tokens;
+mod transitions;
 
 use std::sync::Arc;
 
@@ -24,11 +24,11 @@ use super::digest;
 use crate::limits;
 use changes::Draft;
 pub use changes::UsersRefusal;
-use ended::EndedLogins;
 use permissions::Permissions;
 pub use prediction::Prediction;
 pub(super) use recent::RecentUsers;
 pub use tokens::Tokens;
+use transitions::Transitions;
 
 /// The approximate number of bytes that the allocator adds to a block.
 const ALLOCATION_BYTES: usize = 24;
@@ -47,7 +47,7 @@ pub struct Users {
     tokens: Tokens,
     /// The log time at which the last of the tokens expires.
     tokens_expiry: LogTime,
-    ended_logins: EndedLogins,
+    transitions: Transitions,
     auth_revision: Index,
     /// The users' part of the state's digest. The value is 0 for the initial table, so that the digest matches that of earlier versions.
     digest: u64,
@@ -119,13 +119,13 @@ impl Users {
         let public = permissions.public();
         let memory = bytes + memory_of_rows(&table, &roles) + permissions.memory;
         let tokens_expiry = tokens.last_expiry();
-        let ended_logins = EndedLogins::default();
+        let transitions = Transitions::default();
         Some(Self {
             table,
             roles,
             tokens,
             tokens_expiry,
-            ended_logins,
+            transitions,
             auth_revision,
             digest,
             permissions,

@@ -371,7 +371,8 @@ impl Service {
                 // Other watches may have begun while this one waited for its permit.
                 match self.check_watch(id, range) {
                     Ok(()) => {
-                        self.begin_watch(id, read.login, range.clone(), *start, revision);
+                        let user = connection.caller.user_of(read.login, pinned.users());
+                        self.begin_watch(id, (read.login, user), range.clone(), *start, pinned);
                         self.deliver(id, connection, pinned, respond);
                     }
                     Err(refusal) => respond(tag, Response::Refused(refusal)),

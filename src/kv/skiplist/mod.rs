@@ -294,6 +294,11 @@ impl Writer {
         &self.shared.users
     }
 
+    /// Notes that a client has asked to discard the changes before `revision`.
+    pub(super) fn forget(&self, revision: Index) {
+        self.shared.forgotten.fetch_max(revision.0, crate::sync::Ordering::Relaxed);
+    }
+
     pub(super) fn stamps(&self) -> &SharedStamps {
         &self.shared.stamps
     }

@@ -193,6 +193,12 @@ impl Pinned<'_> {
         &self.reader.users
     }
 
+    /// The revision before which a client has had the changes discarded, as far as this process has applied that. Unlike
+    /// a trim, that also bars new watches from the buffer of recent changes (C-46).
+    pub fn forgotten(&self) -> Index {
+        Index(self.reader.shared.forgotten.load(Ordering::Relaxed))
+    }
+
     /// Locks the times and authors, for one lookup. They cover this revision, but follow a later compaction at once.
     pub fn stamps(&self) -> impl std::ops::Deref<Target = Stamps> + '_ {
         self.reader.shared.stamps.lock()

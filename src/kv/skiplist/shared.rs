@@ -25,6 +25,8 @@ pub(super) struct Shared {
     pub(super) views: ViewTable,
     pub(super) users: RecentUsers,
     pub(super) stamps: SharedStamps,
+    /// See [`crate::Pinned::forgotten`]. Relaxed ordering suffices, because it is stored before its entry is published.
+    pub(super) forgotten: AtomicU64,
     /// The snapshot in progress holds memory that is needed. Only a hint, so it is accessed with relaxed ordering.
     pub(super) is_snapshot_urgent: AtomicBool,
     /// The list of a dropped store, and the remains of replaced lists (at least their headers, about 300 bytes each). The mutex is
@@ -70,6 +72,7 @@ impl Shared {
             views: ViewTable::new(),
             users: RecentUsers::default(),
             stamps: SharedStamps::default(),
+            forgotten: AtomicU64::new(0),
             is_snapshot_urgent: AtomicBool::new(false),
             retired_lists: Mutex::new(Vec::new()),
         }

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use base::time::{Span, Time};
-use kv::{Changes, Pinned};
-use protocol::Index;
+use kv::{Changes, History, Pinned};
 use protocol::reply::Reason;
 use protocol::watch::Start;
+use protocol::{Index, UserId};
 
 use super::{Next, WatchId, WatchedRange};
 use crate::limits;
@@ -89,10 +89,10 @@ impl Service {
     pub(in crate::service) fn begin_watch(
         &mut self,
         id: WatchId,
-        login: Identity,
+        (login, user): (Identity, UserId),
         range: WatchedRange,
         start: Start,
-        permitted: Index,
+        pinned: &Pinned<'_>,
     ) {
         if !range.revisions_only && !std::mem::replace(&mut self.watches.has_asked_for_values, true) {
             self.push_uncredited(Request::RecordValues);
@@ -101,7 +101,8 @@ impl Service {
             self.push_uncredited(Request::Watch { io_loop: self.io_loop, is_on: true });
             self.progress.next = Some(self.now);
         }
-        self.watches.begin(id, login, range, start, [permitted, self.published.compacted()]);
+        let compacted = pinned.history().map_or(Index(0), |history| history.bounds().compacted);
+        self.watches.begin(id, login, range, permitted_start(start, user, pinned), [pinned.applied(), compacted]);
         self.count_watches();
     }
 
@@ -192,4 +193,18 @@ impl Service {
             self.due.extend(self.watches.of_events.iter().copied().map(answer));
         }
     }
+}
+
+/// Keeps a new watch from reading more of the past from the buffer of recent changes than its user may know (C-46).
+pub(super) fn permitted_start(start: Start, user: UserId, pinned: &Pinned<'_>) -> Start {
+    let revision = match start {
+        Start::After(revision) if revision < pinned.applied() => revision,
+        _ => return start,
+    };
+    let has_changes = |history: &History<'_>| history.changes_after(revision, 0, pinned.applied()).is_some();
+    if let Some(history) = pinned.history().filter(has_changes) {
+        return Start::After(revision.max(history.bounds().first().previous()));
+    }
+    let may_use_buffer = revision.next() >= pinned.forgotten() && revision >= pinned.users().permissions_since(user);
+    if may_use_buffer { start } else { Start::State }
 }

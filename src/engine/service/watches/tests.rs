@@ -38,6 +38,14 @@ impl Rig {
         self.begin(request, WatchedRange::new(&watch, false), start);
     }
 
+    /// What a new watch of this user gets first if it starts after `revision`: a reset, or so many changes.
+    fn replayed(&mut self, user: UserId, revision: u64) -> Option<usize> {
+        let start = delivery::permitted_start(Start::After(Index(revision)), user, &self.reader.pin());
+        self.watch(9, b"", b"", start);
+        let (part, _, keys) = self.delivered(9).remove(0);
+        (part == Part::Changes).then_some(keys.len())
+    }
+
     fn begin(&mut self, request: u64, range: WatchedRange, start: Start) {
         self.watches.begin(id(request), Identity::NONE, range, start, [Index(self.revision), Index(u64::MAX)]);
         let mut due = Vec::new();
@@ -484,4 +492,44 @@ fn watches_of_many_overlapping_ranges_get_exactly_their_changes_c47() {
         let delivered = rig.delivered(request).into_iter().flat_map(|(_, _, keys)| keys);
         assert!(delivered.eq(keys.iter().filter(|key| *key < to).cloned()), "up to {to}");
     }
+}
+
+#[test]
+fn a_new_watch_gets_no_change_from_the_buffer_that_a_client_has_had_discarded_c46() {
+    let cases = [
+        (vec![HistoryAction::Trim(Index(4))], Some(3)),
+        (vec![HistoryAction::Compact(Index(4))], None),
+        (vec![HistoryAction::Trim(Index(4)), HistoryAction::Compact(Index(3))], None),
+        (vec![HistoryAction::Off], None),
+        (vec![HistoryAction::Off, HistoryAction::On], None),
+    ];
+    for (actions, expected) in cases {
+        let mut rig = Rig::new();
+        rig.execute(&Command::History(HistoryAction::On));
+        rig.write(&["secret", "-secret", "other"]);
+        actions.iter().for_each(|action| drop(rig.execute(&Command::History(*action))));
+        let after = rig.revision;
+        assert_eq!(rig.replayed(UserId::ANONYMOUS, 1), expected, "{actions:?}");
+        rig.write(&["later"]);
+        assert_eq!(rig.replayed(UserId::ANONYMOUS, after), Some(1), "{actions:?}");
+    }
+}
+
+#[test]
+fn without_history_a_watch_gets_no_change_from_before_its_permissions_c46() {
+    use protocol::users::{Rights, UserAction, UserChange};
+
+    let mut rig = Rig::new();
+    let change = |rig: &mut Rig, name, action| {
+        rig.execute(&Command::ChangeUsers(UserChange { name, action }));
+        rig.store.users().named(name).expect("it exists").user.id
+    };
+    let early = change(&mut rig, "early", UserAction::Add(None));
+    let widened = change(&mut rig, "widened", UserAction::Add(None));
+    rig.write(&["secret", "secret"]);
+    let late = change(&mut rig, "late", UserAction::Add(None));
+    change(&mut rig, "widened", UserAction::Grant(Rights::READ, b"secret"));
+    assert_eq!([early, widened, late].map(|user| rig.replayed(user, 2)), [Some(2), None, None]);
+    rig.write(&["secret"]);
+    assert_eq!([widened, late].map(|user| rig.replayed(user, 6)), [Some(1); 2]);
 }
