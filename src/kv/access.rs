@@ -18,6 +18,16 @@ impl Store {
         &self.users
     }
 
+    /// Whether the command would now be refused for a reason that depends on its user.
+    pub fn refuses_user(&self, origin: Origin, command: &Command<'_>) -> bool {
+        self.sessions.is_foreign(origin) || !self.may_use_session(origin) || !self.permits(origin, command)
+    }
+
+    fn permits(&self, origin: Origin, command: &Command<'_>) -> bool {
+        self.users.permit(origin.user, command, &self.sessions, self.level)
+            && self.may_use_named_leases(origin, command)
+    }
+
     /// Handles a command that its user may not run, or that changes users. Returns `None` if the command should be executed normally.
     #[inline(never)]
     pub(super) fn guard(&mut self, revision: Index, origin: Origin, command: &Command<'_>) -> Option<Executed> {
@@ -26,9 +36,7 @@ impl Store {
             return Some(Executed { outcome: Outcome::SessionExpired, revision });
         }
         // A retried write gets its original result, even if permissions have changed since (C-24).
-        if !self.users.permit(origin.user, command, &self.sessions, self.level)
-            || !self.may_use_named_leases(origin, command)
-        {
+        if !self.permits(origin, command) {
             return Some(self.execute_once(revision, origin, |_, _| (Outcome::Denied, None)));
         }
         let change = |_: &mut Applying<'_>, users: &mut _| (change_users(users, revision, origin, command), None);

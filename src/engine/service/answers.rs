@@ -18,7 +18,7 @@ use super::overdue::{OVERDUE, is_overdue};
 use super::reads::{Read, ReadKind};
 use super::transactions::Continue;
 use super::watches::WatchId;
-use super::{Connection, Login, PendingLogin, Refusal, Respond, Response, Service};
+use super::{Confirmation, Connection, Login, PendingLogin, Refusal, Respond, Response, Service};
 use crate::limits;
 use crate::replica::{
     Called, Completion, ConnectionId, NotChanged, NotLed, ReplyTo, Request, SnapshotFile, WriteResult,
@@ -205,6 +205,7 @@ impl Service {
                 }
                 match read.kind {
                     ReadKind::Login(login) => self.logins.push(*login),
+                    ReadKind::Confirmation => respond(read.tag, Response::Confirmation(Confirmation::Refused)),
                     _ => respond(read.tag, Response::Refused(read_refusal(reason, leader))),
                 }
             }
@@ -325,6 +326,7 @@ impl Service {
                 self.audit_denial_of(read.login, connection, "read", kind.keys());
             }
             ReadKind::Permit => respond(tag, Response::Permit),
+            ReadKind::Confirmation => respond(tag, Response::Confirmation(Confirmation::Granted)),
             ReadKind::Get(key) | ReadKind::Expiry(key) => {
                 let (found, clock) = (pinned.found(key), || self.published.key_clock(self.now));
                 if read.removes_overdue && is_overdue(found, clock) {

@@ -270,6 +270,9 @@ impl Service {
         action: &str,
         keys: Option<Keys<'_>>,
     ) {
+        if connection.doubts_denial {
+            return;
+        }
         let users = &self.known_users().users;
         let user = users.name_of(connection.caller.user_of(login, users));
         let audited = Audited::begin(user, connection.caller.address, action);

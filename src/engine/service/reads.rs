@@ -22,7 +22,7 @@ use super::transactions::PendingTransaction;
 use super::watches::{WatchId, WatchedRange};
 use super::{Answer, Call, Connection, Identity, Keys, Login, Refusal, Service, Tag, checks};
 use crate::node::receipt::{self, What};
-use crate::replica::{ConnectionId, KnownUsers, ReplyTo, Request};
+use crate::replica::{ConnectionId, ReplyTo, Request};
 use crate::slow::Timer;
 
 /// The number of empty vectors that are kept for reuse.
@@ -101,6 +101,8 @@ pub(super) enum ReadKind {
     Users,
     Roles,
     Login(Box<Login>),
+    /// A denied request waits for the permit.
+    Confirmation,
     /// Only the permit is wanted. The front end reads the store itself.
     Permit,
 }
@@ -319,9 +321,9 @@ impl Service {
         if mode == ReadMode::Local && !matches!(kind, ReadKind::Leases(_) | ReadKind::Users | ReadKind::Roles) {
             self.check_knows_users()?;
         }
-        let KnownUsers { users, are_foreseen, .. } = self.known_users();
+        let users = &self.known_users().users;
         let user = connection.caller.user(users);
-        if *are_foreseen && !kind.is_permitted(users, user) {
+        if !kind.is_permitted(users, user) {
             let refusal = Refusal::may_not_read(users, user);
             self.audit_denial(connection, "read", kind.keys());
             return Err(refusal);
@@ -412,7 +414,7 @@ impl ReadKind {
     /// Whether the response is encoded at once, and must therefore wait until the connection can take it.
     #[inline]
     pub(super) fn has_output(&self) -> bool {
-        !matches!(self, ReadKind::Permit | ReadKind::Login(_) | ReadKind::NamedLeases(_))
+        !matches!(self, ReadKind::Permit | ReadKind::Login(_) | ReadKind::Confirmation | ReadKind::NamedLeases(_))
     }
 
     /// The first keys that the read names.
@@ -433,7 +435,7 @@ impl ReadKind {
             ReadKind::Get(key) | ReadKind::Expiry(key) => Keys::One(key).may_be_read_by(users, user),
             ReadKind::Scan(scan) => Keys::Range(&scan.from, &scan.to).may_be_read_by(users, user),
             ReadKind::Past(read) => read.is_permitted(users, user),
-            ReadKind::Transaction(pending) => users.may_read_all(user, &pending.command()),
+            ReadKind::Transaction(pending) => users.may_execute(user, &pending.command()),
             ReadKind::Watch(watch) => watch.0.is_permitted(users, user),
             ReadKind::History
             | ReadKind::Leases(_)
@@ -441,6 +443,7 @@ impl ReadKind {
             | ReadKind::Users
             | ReadKind::Roles
             | ReadKind::Login(_)
+            | ReadKind::Confirmation
             | ReadKind::Permit => true,
         }
     }

@@ -96,6 +96,8 @@ pub enum Response<'a> {
         revision: Index,
     },
     Login(Result<(), Refusal>),
+    /// The wait of a denied request has ended.
+    Confirmation(super::Confirmation),
     /// The hash of a new password, or `None` if too many passwords were waiting.
     PasswordHash(Option<PasswordHash>),
     Snapshot(Result<SnapshotFile, Reason>),

@@ -61,6 +61,10 @@ impl Service {
     ) -> Result<(), Refusal> {
         self.check_write(connection, command, &write, reader)?;
         let user = self.writer(connection).ok_or_else(|| self.refuse_while_catching_up())?;
+        // A follower leaves a write that it redirects to the leader.
+        if write.route != Route::Redirect {
+            self.check_anonymous_write(connection, user, write.body)?;
+        }
         if let Command::KeepLeases(leases) = command {
             leases.take(limits::LEASES_PER_CONNECTION_MAX).for_each(|lease| connection.note_lease(lease));
         }
@@ -141,15 +145,15 @@ impl Service {
         let is_renewal = Command::keeps_leases(body);
         let is_awaited = is_renewal && connection.renewals.submit(self.now, body_checksum, call.stream);
         let sequence = if is_awaited && sequence != LEASE_QUERY { AWAITED_RENEWAL } else { sequence };
-        let credential = if route == Route::Attempt && user == UserId::ANONYMOUS && connection.caller.has_credentials()
-        {
-            Credential::of_users(&self.known.users)
-        } else if is_renewal {
-            // A change of the password must not make the leases of open connections and streams expire.
-            Credential::NONE
-        } else {
-            login.credential_as(user)
-        };
+        let credential =
+            if user == UserId::ANONYMOUS && route != Route::Redirect && connection.caller.has_certificate_name() {
+                Credential::of_users(&self.known.users)
+            } else if is_renewal {
+                // A change of the password must not make the leases of open connections and streams expire.
+                Credential::NONE
+            } else {
+                login.credential_as(user)
+            };
         let (sent, body) = if credential == Credential::NONE || matches!(route, Route::Redirect | Route::Attempt) {
             let body = self.commands.keep(body);
             (body.clone(), body)

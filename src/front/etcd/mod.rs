@@ -289,8 +289,14 @@ impl FrontEnd {
             true => Some(Status::new(Code::PermissionDenied, format!("raftkv: {BARRED}"))),
             false => self.is_stopping.then_some(Status::STOPPED),
         };
-        let anonymous_bytes_max =
-            if turn.service.must_log_in(turn.connection) { UNAUTHENTICATED_REQUEST_BYTES_MAX } else { usize::MAX };
+        let anonymous_bytes_max = if !turn.service.must_log_in(turn.connection) {
+            usize::MAX
+        } else if turn.connection.caller.has_certificate_name() {
+            // This node may only lack the user, and the client sends so much unasked (C-394).
+            crate::http::INITIAL_WINDOW
+        } else {
+            UNAUTHENTICATED_REQUEST_BYTES_MAX
+        };
         let Client { transport, calls, .. } = client;
         let (pool, settings) = (&mut self.pool, &self.shared.settings);
         let unsent_max = if turn.connection.has_postponed() { 0 } else { turn.unsent_max };

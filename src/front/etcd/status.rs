@@ -236,6 +236,13 @@ impl From<Malformed> for Status {
     }
 }
 
+impl Status {
+    /// Whether the call needs a user, or another permission.
+    pub fn is_denial(&self) -> bool {
+        *self == Status::PERMISSION_DENIED || *self == Status::USER_EMPTY
+    }
+}
+
 impl From<Refusal> for Status {
     fn from(refusal: Refusal) -> Status {
         Status::of(refusal.reason())

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use base::metrics::Counter;
 use engine::replica::Published;
-use engine::service::{Connection, Refusal, Response, SHORT_READ_BYTES, Service, Tag};
+use engine::service::{Confirmation, Connection, Doubt, Refusal, Response, SHORT_READ_BYTES, Service, Tag};
 use protocol::command::{Command, LEASES_KEPT_MAX};
 use protocol::frame::{self, FrameError};
 use protocol::repeated::RepeatedEvents;
@@ -43,6 +43,8 @@ pub(crate) struct Client {
     stage: Stage,
     /// Another thread verifies a login (C-62) or builds a report. No further input is processed until the result is known.
     is_waiting: bool,
+    /// The state of the next request, if this node has denied it (C-394).
+    confirmation: Confirmation,
     /// The state of the next request under a rate limit.
     pass: Pass,
     /// The bytes of watch events that were encoded and are not known to be sent.
@@ -70,6 +72,23 @@ impl Client {
         if self.stage == Stage::Open {
             let text = format!("{why}; the connection is closed, and its unanswered writes may have taken effect");
             replies::plain(out, RequestId(0), Status::NotExecuted, Reason::Overload, &text);
+        }
+    }
+
+    /// Returns the final result of starting a request, or the step with which it waits to be started again (C-394).
+    #[inline]
+    fn end_judging<T>(
+        &mut self,
+        service: &mut Service,
+        connection: &mut Connection,
+        result: Result<T, Refusal>,
+    ) -> Result<Result<T, Refusal>, Step> {
+        let is_denied = result.as_ref().is_err_and(|refusal| refusal.reason() == Reason::Denied);
+        match service.end_judging(connection, Tag::default(), &mut self.confirmation, is_denied) {
+            Ok(()) => Ok(result),
+            Err(Doubt::Unconfirmed(refusal)) => Ok(Err(refusal)),
+            Err(Doubt::Waits) => Err(Step::Waits),
+            Err(Doubt::Paused) => Err(Step::Paused),
         }
     }
 
@@ -109,6 +128,10 @@ impl FrontEnd {
                 client.is_waiting = false;
                 result.as_ref().map_or(After::Close, |()| After::Read)
             }
+            Response::Confirmation(confirmation) => {
+                client.confirmation = *confirmation;
+                return After::Read;
+            }
             Response::Diagnostics(_) => {
                 client.is_waiting = false;
                 After::Read
@@ -137,7 +160,7 @@ impl FrontEnd {
     #[inline]
     fn take_frame(&mut self, client: &mut Client, turn: &mut Turn<'_>) -> Result<(), Step> {
         let bytes = turn.input.untaken();
-        if client.is_waiting {
+        if client.is_waiting || client.confirmation == Confirmation::Asked {
             return Err(Step::Waits);
         }
         if bytes.is_empty() {
@@ -154,7 +177,7 @@ impl FrontEnd {
         }
         match (client.stage, kind) {
             (Stage::Greeting, _) => return greeting::take_hello(client, turn),
-            (Stage::Backup, Some(kind)) if kind != Some(Kind::Login) => return Err(self.authorise_backup(turn)),
+            (Stage::Backup, Some(kind)) if kind != Some(Kind::Login) => return Err(self.authorise_backup(client, turn)),
             _ => {}
         }
         let sizes = turn.service.sizes();
@@ -184,9 +207,10 @@ impl FrontEnd {
                 let out = output.out();
                 let mut call = requests::Context { client, service, reader, sampler, host, connection, pending, out };
                 let taken = self.take_request(&frame, &mut call);
-                if taken == Err(Step::Paused) {
+                if matches!(taken, Err(Step::Paused | Step::Waits)) {
                     return taken;
                 }
+                client.confirmation = Confirmation::None;
                 *requests_left -= 1;
                 turn.input.take(length);
                 if is_gated {
@@ -199,13 +223,17 @@ impl FrontEnd {
                 frame::needed(bytes, bytes_max).map_or(frame::HEADER_BYTES, |whole| whole.min(COMMAND_AT + 1)),
             )),
             Ok(None) => Err(Step::Needs(frame::needed(bytes, bytes_max).unwrap_or(frame::HEADER_BYTES))),
-            Err(error) => Err(self.refuse_stream(&error, turn)),
+            Err(error) => Err(self.refuse_stream(&error, client, turn)),
         }
     }
 
-    fn authorise_backup(&self, turn: &mut Turn<'_>) -> Step {
-        let Err(refusal) = turn.service.authorise(turn.connection, Some("snapshot save".to_owned())) else {
-            return Step::Backup;
+    fn authorise_backup(&self, client: &mut Client, turn: &mut Turn<'_>) -> Step {
+        turn.service.begin_judging(turn.connection, client.confirmation);
+        let authorised = turn.service.authorise(turn.connection, Some("snapshot save".to_owned()));
+        let refusal = match client.end_judging(turn.service, turn.connection, authorised) {
+            Ok(Ok(())) => return Step::Backup,
+            Ok(Err(refusal)) => refusal,
+            Err(step) => return step,
         };
         self.refuse(turn.output.out(), RequestId(0), RequestKind::Other, &refusal);
         Step::Close
@@ -213,10 +241,17 @@ impl FrontEnd {
 
     /// Refuses input that cannot be split into frames any more.
     #[cold]
-    fn refuse_stream(&self, error: &FrameError, turn: &mut Turn<'_>) -> Step {
+    fn refuse_stream(&self, error: &FrameError, client: &mut Client, turn: &mut Turn<'_>) -> Step {
+        // The limit of a frame is lower without a user.
+        turn.service.begin_judging(turn.connection, client.confirmation);
+        let checked = turn.service.check_logged_in(turn.connection);
+        let checked = match client.end_judging(turn.service, turn.connection, checked) {
+            Ok(checked) => checked,
+            Err(step) => return step,
+        };
         turn.recorder.count(Counter::ClientConnectionsRefused);
         let bytes = turn.input.untaken();
-        let refusal = match turn.service.check_logged_in(turn.connection) {
+        let refusal = match checked {
             Ok(()) => Refusal::invalid(error.reason(), error.to_string()),
             Err(refusal) if bytes.get(SESSION_AT..SESSION_AT + 8) == Some(&[0; 8]) => refusal,
             // A write in a session may be a retry of an executed write. The client would mistake a denial for that write's result (C-59).

@@ -77,6 +77,7 @@ impl FrontEnd {
             Response::LeaderTransfer(result) => leader_transfer(out, request, result, &self.published),
             Response::MemberChange(result) => member_change(out, request, result, &self.published),
             Response::Permit
+            | Response::Confirmation(_)
             | Response::Forwarded(_)
             | Response::MemberCall(_)
             | Response::NamedLeases(_)

@@ -2,7 +2,9 @@
 
 use base::time::Span;
 use engine::limits;
-use engine::service::{Answer, Call, Connection, PastQuery, Query, Refusal, Response, Route, Service, Write};
+use engine::service::{
+    Answer, Call, Confirmation, Connection, PastQuery, Query, Refusal, Response, Route, Service, Write,
+};
 use kv::Reader;
 use protocol::command::Command;
 use protocol::reply::{Reason, ReplyBody, Status};
@@ -28,8 +30,8 @@ pub(super) struct Context<'a> {
 }
 
 impl FrontEnd {
-    /// Starts or refuses one request, unless it returns [`Step::Paused`]. A frame that is not a request closes the
-    /// connection, and so does a failed login (C-62).
+    /// Starts or refuses one request, unless it returns [`Step::Paused`] or [`Step::Waits`]. A frame that is not a
+    /// request closes the connection, and so does a failed login (C-62).
     #[inline]
     pub(super) fn take_request(&mut self, frame: &Frame<'_>, context: &mut Context<'_>) -> Result<(), Step> {
         let decoded = Request::decode(frame);
@@ -43,7 +45,7 @@ impl FrontEnd {
             }
             _ => 0,
         };
-        if let Ok(Incoming { request, .. }) = &decoded {
+        if let (Ok(Incoming { request, .. }), Confirmation::None) = (&decoded, context.client.confirmation) {
             self.counts.requests(kind_of(request), 1);
             if context.sampler.is_due() {
                 context.sampler.add(
@@ -56,7 +58,7 @@ impl FrontEnd {
             }
         }
         let (id, kind, refusal) = match decoded {
-            Ok(incoming) => match context.start(&incoming) {
+            Ok(incoming) => match context.judge(&incoming)? {
                 Ok(None) => {
                     context.service.charge_result(context.connection, result_bytes);
                     return Ok(());
@@ -108,6 +110,13 @@ impl Context<'_> {
         let rows = users.table().accounts.len() + users.roles().len();
         self.service.reported(self.connection, rows);
         Some(())
+    }
+
+    #[inline]
+    fn judge(&mut self, incoming: &Incoming<'_>) -> Result<Result<Option<Answer>, Refusal>, Step> {
+        self.service.begin_judging(self.connection, self.client.confirmation);
+        let started = self.start(incoming);
+        self.client.end_judging(self.service, self.connection, started)
     }
 
     #[inline]

@@ -8,9 +8,9 @@ use protocol::{RequestId, UserId};
 use super::call::Call;
 use super::errors::{self, Done, Halt};
 use super::table::Command;
-use super::{Context, Step};
+use super::{Context, Permit, Step};
 use crate::resp::Arguments;
-use engine::service::{Identity, Keys};
+use engine::service::{Confirmation, Doubt, Identity, Keys};
 
 /// The words of Redis, by which some libraries recognise this error.
 const NO_PASSWORD: &str = "ERR AUTH <password> called without any password configured for the default user. \
@@ -98,19 +98,38 @@ impl Call<'_, '_> {
         self.check_logged_in()
     }
 
-    /// Returns the user to record in the connection's log entries. A lagging or just restarted node may not know that user yet, for example
-    /// the user named by a client certificate. Before falling back to the user `default`, the node therefore catches up with the log once,
-    /// by obtaining a read permit. That also confirms the login of a client that only writes (C-62).
+    /// Begins the judging of a command. See [`Call::end_judging`].
+    #[inline]
+    pub(super) fn begin_judging(&mut self) {
+        let has_permit = self.client.permit == Permit::Granted;
+        let confirmation = if has_permit { Confirmation::Granted } else { self.client.confirmation };
+        self.turn.service.begin_judging(self.turn.connection, confirmation);
+    }
+
+    /// Suspends a command that `is_denied`, if this node's users may be out of date (C-394).
+    #[inline]
+    pub(super) fn end_judging(&mut self, is_denied: bool) -> Done {
+        let Context { service, connection, .. } = self.turn;
+        let ended = service.end_judging(connection, RequestId(0), &mut self.client.confirmation, is_denied);
+        ended.map_err(|doubt| match doubt {
+            Doubt::Waits => Halt::Step(Step::Waits),
+            Doubt::Paused => Halt::Step(Step::Paused),
+            Doubt::Unconfirmed(refusal) => errors::not_executed(refusal.reason()),
+        })
+    }
+
+    /// Returns the user to record in the entry for the command in the scratch buffer. A node that has just started first
+    /// obtains a read permit. That also confirms the login of a client that only writes (C-62).
     #[inline]
     pub(super) fn writer(&mut self) -> Done<UserId> {
-        let connection = &mut *self.turn.connection;
-        match self.turn.service.writer(connection) {
-            Some(UserId::ANONYMOUS) if !self.client.has_caught_up && connection.caller.has_credentials() => {}
-            Some(user) if !connection.caller.login().is_unconfirmed() => return Ok(user),
-            _ => {}
+        let Context { service, connection, .. } = self.turn;
+        if let Some(user) = service.writer(connection).filter(|_| !connection.caller.login().is_unconfirmed()) {
+            if service.check_anonymous_write(connection, user, &self.scratch.bytes).is_err() {
+                self.end_judging(true)?;
+            }
+            return Ok(user);
         }
         self.permitted()?;
-        self.client.has_caught_up = true;
         Ok(self.turn.connection.caller.user(self.turn.pinned.users()))
     }
 

@@ -48,7 +48,10 @@ impl Call<'_, '_> {
         let command = table::find(name, &arguments);
         let row = command.as_ref().ok().copied();
         let kind = row.map_or(RequestKind::Other, |row| row.kind);
+        self.begin_judging();
         let result = command.and_then(|command| self.dispatch(command, arguments.clone()));
+        let is_denied = result.as_ref().is_err_and(Halt::is_denial);
+        let result = self.end_judging(is_denied).and(result);
         let is_compiled = result.is_ok() && matches!(row.map(|row| row.run), Some(Run::Read(_) | Run::Write(_)));
         let ending = match result {
             Ok(()) => Ending::Done,
@@ -105,7 +108,7 @@ impl Call<'_, '_> {
     /// if writes are in flight. `before` is the offset in the output at which that reply begins.
     #[inline]
     fn count_taken(&mut self, before: usize) {
-        self.client.has_awaited_removal = false;
+        (self.client.has_awaited_removal, self.client.confirmation) = Default::default();
         if self.client.choices.muted > 0 {
             self.client.choices.muted -= 1;
             self.turn.out.truncate(before);
@@ -136,6 +139,17 @@ impl Call<'_, '_> {
     pub(super) fn refuse_stream(&mut self, malformed: Malformed, bytes: &[u8]) -> Result<Taken, Step> {
         if self.after_writes().is_err() {
             return Err(Step::Waits);
+        }
+        // The limit of a command is lower without a user.
+        self.begin_judging();
+        let is_denied = self.must_log_in();
+        match self.end_judging(is_denied) {
+            Ok(()) => {}
+            Err(Halt::Step(step)) => return Err(step),
+            Err(halt) => {
+                halt.write(true, &mut self.out());
+                return Err(Step::Close);
+            }
         }
         let mut skipper = Skipper::default();
         let skipped = skipper.skip(bytes).ok().filter(|_| !self.must_log_in());

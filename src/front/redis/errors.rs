@@ -53,6 +53,11 @@ impl Halt {
         Halt::Unsupported(Box::new(Unsupported { subject: subject.into(), text: text.into() }))
     }
 
+    /// Whether the command needs a login or another permission.
+    pub(super) fn is_denial(&self) -> bool {
+        matches!(self, Halt::Failed(text) | Halt::Refused(text) if text.starts_with("NOAUTH") || text.starts_with("NOPERM"))
+    }
+
     /// Classifies the error by its prefix, as clients do.
     pub(super) fn kind(&self) -> ErrorKind {
         let text = match self {

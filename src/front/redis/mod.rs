@@ -48,7 +48,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use base::account::{LIGHT_BYTES, PREPAID_BYTES, Reservation, Share};
 use base::random::SplitMix64;
 use base::time::{Span, Time};
-use engine::service::{Connection, Response, Service};
+use engine::service::{Confirmation, Connection, Response, Service};
 use engine::slow::{Phase, Timer};
 use kv::Pinned;
 use protocol::NodeId;
@@ -159,8 +159,8 @@ pub(crate) struct Client {
     has_unknown_write: bool,
     /// The command at the front of the read buffer has already waited for its expired keys to be removed.
     has_awaited_removal: bool,
-    /// This node has caught up with the log, so it knows every user that was created before this connection opened.
-    has_caught_up: bool,
+    /// The state of the command at the front of the read buffer, if this node has denied it (C-394).
+    confirmation: Confirmation,
     transaction: Option<transaction::Transaction>,
     /// The conditions that WATCH has set for the next EXEC.
     watched: ProgramBuilder,
@@ -494,6 +494,7 @@ impl Client {
             }
             Response::Refused(refusal) => self.refuse(refusal.reason()),
             Response::Login(result) => self.login = access::Login::Ended(result.map_err(|refusal| refusal.reason())),
+            Response::Confirmation(confirmation) => self.confirmation = confirmation,
             Response::Forwarded(result) => {
                 self.answer(&result, has_more, out);
                 if !has_more {
@@ -521,7 +522,10 @@ impl Client {
     }
 
     fn waits(&self) -> bool {
-        self.drains || self.permit == Permit::Asked || self.login == access::Login::Asked
+        self.drains
+            || self.permit == Permit::Asked
+            || self.login == access::Login::Asked
+            || self.confirmation == Confirmation::Asked
     }
 
     /// Writes the reply to the oldest write in flight. Each write gets its own reply, whatever its outcome (C-67).

@@ -43,8 +43,8 @@ impl Users {
         }
     }
 
-    /// Whether the user may execute a transaction without writes.
-    pub fn may_read_all(&self, user: UserId, command: &Command<'_>) -> bool {
+    /// Whether the user may execute the command, apart from the rules about leases.
+    pub fn may_execute(&self, user: UserId, command: &Command<'_>) -> bool {
         self.permit(user, command, &Sessions::default(), FEATURE_LEVEL)
     }
 

@@ -130,7 +130,7 @@ fn the_leader_checks_the_password_of_a_forwarded_write_c391() {
 }
 
 #[test]
-fn a_client_is_not_denied_because_its_follower_lacks_its_user_c391() {
+fn a_client_is_not_denied_because_its_follower_lacks_its_user_c394() {
     let mut rig = forwarding();
     let outdated = Credential::of_users(rig.replicas[1].store().users());
     rig.command(0, 1, &Command::ChangeUsers(UserChange { name: "app", action: UserAction::Add(None) }));
@@ -143,7 +143,7 @@ fn a_client_is_not_denied_because_its_follower_lacks_its_user_c391() {
 
 /// A client gives its lease up if the renewal is denied.
 #[test]
-fn a_renewal_is_not_denied_because_its_follower_lacks_its_user_c391() {
+fn a_renewal_is_not_denied_because_its_follower_lacks_its_user_c394() {
     let mut rig = forwarding();
     rig.command(0, 1, &LEASE);
     let lease = nth_write(1).0.to_le_bytes();

@@ -1,12 +1,14 @@
 //! Keeps unauthorised writes out of the log (C-62, C-87).
 
-use kv::Outcome;
+use kv::sessions::Origin;
+use kv::{Outcome, Store};
 use protocol::command::Command;
 use protocol::users::Rights;
 use protocol::{EntryId, Index, SessionId, UserId};
 use raft::Proposal;
 
 use crate::replica::appender::Appender;
+use crate::replica::renewals::may_renew_leases;
 use crate::replica::{KnownUsers, WriteResult};
 
 /// Refuses a write from a user who has no permissions at all, before the write uses log space. A write in the user's
@@ -57,4 +59,15 @@ pub fn must_wait_for_permissions(proposal: &Proposal, known: &KnownUsers, append
 pub fn knows_passwords(password_change: Option<EntryId>, appender: &Appender<'_>) -> bool {
     let is_pending = |change: EntryId| change.term == appender.raft.term() && change.index > appender.store.applied();
     appender.has_applied_its_term() && !password_change.is_some_and(is_pending)
+}
+
+/// Whether the applied state refuses the write for a reason that depends on its user.
+#[cold]
+pub fn would_refuse_user(proposal: &Proposal, store: &Store) -> bool {
+    let Proposal { user, session, sequence, .. } = *proposal;
+    match Command::decode(&proposal.body) {
+        Ok(Command::KeepLeases(leases)) => !may_renew_leases(user, leases, store),
+        Ok(command) => store.refuses_user(Origin { user, session, sequence, ..Origin::default() }, &command),
+        Err(_) => false,
+    }
 }

@@ -55,10 +55,10 @@ impl Checks<'_> {
         self.check_forwarded_term(write.reply_to)?;
         self.check_read_only(proposal)?;
         divert_if(access::must_wait_for_permissions(proposal, self.users, &self.appender), Diversion::Block)?;
+        self.check_anonymous(write, password_change)?;
         divert_if(Command::keeps_leases(&proposal.body), Diversion::Renew)?;
         divert_if(self.memory.must_delay(write, self.appender.raft), Diversion::Delay)?;
         divert_if(Command::is_dated(&proposal.body), Diversion::ConvertTimes)?;
-        self.check_anonymous(write)?;
         self.check_permissions(proposal)?;
         divert_if(self.appender.states.awaits_successor(self.appender.raft), Diversion::Block)?;
         self.check_capacity(now, proposal)?;
@@ -98,15 +98,19 @@ impl Checks<'_> {
         divert_if(!self.appender.passes_read_only(proposal), refusal(Reason::Frozen))
     }
 
-    /// Refuses a write for now if its node has found it anonymous by other users than the leader's (C-391).
+    /// Refuses a write for now if it would be denied, and its node may only lack the client's user (C-394).
     #[inline]
-    fn check_anonymous(&self, write: &QueuedWrite) -> Result<(), Diversion> {
+    fn check_anonymous(&self, write: &QueuedWrite, password_change: Option<EntryId>) -> Result<(), Diversion> {
         let names_users = write.credential != Credential::NONE && write.proposal.user == UserId::ANONYMOUS;
         if !names_users || !self.appender.raft.is_leader() {
             return Ok(());
         }
         divert_if(self.appender.is_new_leader(), Diversion::Block)?;
-        divert_if(write.credential != Credential::of_users(self.appender.store.users()), refusal(Reason::Overload))
+        if write.credential == Credential::of_users(self.appender.store.users()) {
+            return Ok(());
+        }
+        divert_if(access::would_refuse_user(&write.proposal, self.appender.store), refusal(Reason::Overload))?;
+        divert_if(!access::knows_passwords(password_change, &self.appender), Diversion::Block)
     }
 
     #[inline]

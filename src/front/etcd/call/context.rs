@@ -440,6 +440,7 @@ impl<'a> Context<'a> {
     ) -> Result<(), Halt> {
         let user = user.or_else(|| self.service.writer(self.connection)).ok_or(Status::NO_LEADER)?;
         let body = &self.scratch.command[..];
+        self.service.check_anonymous_write(self.connection, user, body)?;
         let write =
             Write { body, checksum: Entry::checksum(body), session: SessionId(0), sequence: Sequence(0), route };
         self.service.submit_audited(self.connection, call, user, write, command);

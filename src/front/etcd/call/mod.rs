@@ -14,7 +14,7 @@ pub mod work;
 
 use base::account::{PREPAID_BYTES, Reservation, Share};
 use base::time::Time;
-use engine::service::Identity;
+use engine::service::{Confirmation, Doubt, Identity};
 use engine::slow::{Ending, Timer};
 use etcd_wire::protobuf::{Fields, Value};
 use protocol::Index;
@@ -230,7 +230,7 @@ impl Call {
     fn next_reply(&mut self, context: &mut Context<'_>, method: &Method, outlet: &mut Outlet<'_>) -> Result<(), Halt> {
         let prefix = if self.headers.is_grpc { PREFIX_BYTES } else { 0 };
         self.reply.bytes.resize(prefix, 0);
-        let handled = self.handle(context, method, outlet);
+        let handled = self.judge(context, method, outlet);
         // A handler that waits for memory may have dropped the reply, with its prefix.
         if handled.is_err() || self.reply.len() == prefix {
             self.reply.clear();
@@ -251,6 +251,27 @@ impl Call {
             self.conversion = Some(Box::default());
         }
         Ok(())
+    }
+
+    /// Like [`Call::handle`], but a request that this node denies waits to be handled again (C-394).
+    #[inline]
+    fn judge(&mut self, context: &mut Context<'_>, method: &Method, outlet: &mut Outlet<'_>) -> Result<(), Halt> {
+        if self.work.confirmation == Confirmation::Asked {
+            return Err(Halt::Wait);
+        }
+        // A stream begins to judge when it takes a request.
+        if self.work.is_untouched() && !method.takes_stream() {
+            context.service.begin_judging(context.connection, self.work.confirmation);
+        }
+        let handled = self.handle(context, method, outlet);
+        let is_denied = matches!(&handled, Err(Halt::Failed(status)) if status.is_denial());
+        let tag = context.call(0).tag;
+        match context.service.end_judging(context.connection, tag, &mut self.work.confirmation, is_denied) {
+            Ok(()) => handled,
+            Err(Doubt::Waits) => Err(Halt::Wait),
+            Err(Doubt::Paused) => Err(Halt::Paused),
+            Err(Doubt::Unconfirmed(refusal)) => Err(refusal.into()),
+        }
     }
 
     /// Runs the method's handler once.
@@ -280,10 +301,15 @@ impl Call {
                 return Err(Status::NO_LEADER.into());
             }
             (Task::Watching(watches), Some(request)) if !watches.is_between_fragments() => {
+                context.service.begin_judging(context.connection, work.confirmation);
                 watches.request(context, request, reply)?
             }
             (Task::Watching(watches), _) => return watches.next(context, reply),
             (Task::Renewing(renewals), Some(request)) if renewals.has_capacity(&context.service.ledger) => {
+                context.service.begin_judging(context.connection, work.confirmation);
+                if context.connection.doubts_denial() {
+                    context.service.check_logged_in(context.connection)?;
+                }
                 renewals.request(context, request)?
             }
             (Task::Renewing(renewals), None) if renewals.is_empty() && is_ended => self.is_answered = true,
@@ -292,6 +318,7 @@ impl Call {
         }
         if let Some(length) = request.map(<[u8]>::len) {
             self.inbox.pop(length);
+            self.work.confirmation = Confirmation::None;
             context.scratch.counts.stream_received(method);
             self.ration.take();
             // One run may create many watches, and each must see the charges of those before it.

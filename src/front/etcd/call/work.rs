@@ -1,7 +1,7 @@
 //! The state of a call between two runs of its handler.
 
 use base::time::Time;
-use engine::service::Response;
+use engine::service::{Confirmation, Response};
 use etcd_wire::messages::ServingStatus;
 use protocol::Index;
 use protocol::password::PasswordHash;
@@ -26,6 +26,8 @@ pub struct Work {
     pub task: Task,
     /// The call has had a read permit.
     is_confirmed: bool,
+    /// The state of the request, if this node has denied it (C-394).
+    pub(super) confirmation: Confirmation,
     /// The call's write is long, and has had to wait for the window.
     pub is_held_back: bool,
     /// The memory that the tree of a write's reply could have when the write began. That stays allowed (C-311).
@@ -93,9 +95,19 @@ impl Work {
         Ok(())
     }
 
+    /// Whether the call has neither begun nor seen anything, so that only this node's users can deny it.
+    #[inline]
+    pub(super) fn is_untouched(&self) -> bool {
+        matches!((&self.operation, &self.task), (Operation::None, Task::New)) && !self.is_confirmed
+    }
+
     /// Takes a response of the service for the operation, watch or renewal with this number. Returns whether the call must run again.
     #[inline]
     pub fn respond(&mut self, number: u32, response: Response<'_>) -> bool {
+        if let Response::Confirmation(confirmation) = response {
+            self.confirmation = confirmation;
+            return true;
+        }
         match &mut self.task {
             task if number == 0 => {
                 self.operation = Operation::of(response);

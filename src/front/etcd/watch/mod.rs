@@ -222,7 +222,12 @@ impl Watches {
         let refusal = match request.watch_id {
             _ if self.has_invalid_token || !has_password => Some(INVALID_TOKEN.into()),
             _ if request.start_revision < 0 => Some(Status::COMPACTED.text),
-            _ if context.check_read(range).is_err() => Some(DENIED.into()),
+            _ if let Err(denial) = context.check_read(range) => {
+                if context.connection.doubts_denial() {
+                    return Err(denial.into());
+                }
+                Some(DENIED.into())
+            }
             _ if !span.contains(&span.from) => Some("mvcc: watcher range is empty".into()),
             id if id != 0 && self.numbers.contains_key(&id) => {
                 Some("mvcc: duplicate watch ID provided on the WatchStream".into())

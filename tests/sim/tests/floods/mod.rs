@@ -1,6 +1,7 @@
-//! Slow requests, the audit log and rate limits, on every port of a cluster in memory (C-140 to C-143).
+//! Slow requests, the audit log, denials and rate limits, on every port of a cluster in memory (C-140 to C-143, C-394).
 
 mod audit;
+mod denials;
 mod rates;
 mod renewals;
 mod slow;
