@@ -25,14 +25,16 @@ fn a_cluster_rolls_under_load_until_the_upgrade_is_finished_c36() {
     wait_until(LONG, "status announces the end of the way back", || warns_of_the_rise(&cluster));
     cluster.stop(0, LONG);
     start(&mut cluster, 0, &old);
-    for (leader, reason) in [("0", "the leader runs an older version"), ("1", "node 0 runs an older version")] {
-        cluster.retry(LONG, &["member", "lead", leader]);
-        assert_refused(&cluster.cli(&["upgrade", "finish"]), 4, reason);
+    cluster.wait_caught_up();
+    cluster.retry(LONG, &["member", "lead", "1"]);
+    for (asked, named) in [(0, cluster.ports.client(0)), (1, "node 0".to_owned())] {
+        let output = cluster.cli_at(&cluster.ports.client(asked), &["upgrade", "finish"]);
+        assert_refused(&output, base::exit_code::NOT_APPLIED.into(), &format!("{named} runs an older version"));
     }
     cluster.stop(0, LONG);
     start(&mut cluster, 0, raftkv());
     cluster.retry(LONG, &["upgrade", "finish", "--dry-run"]);
-    assert_eq!(cluster.succeed("upgrade finish"), "the feature level has risen from 8 to 12");
+    assert_eq!(cluster.succeed("upgrade finish").trim(), "the feature level has risen from 8 to 12");
     wait_for_level(&cluster, 12);
 
     // The last release's client keeps working, but not its server.
@@ -40,9 +42,10 @@ fn a_cluster_rolls_under_load_until_the_upgrade_is_finished_c36() {
     succeed(&old, &cluster, "put token 1 --ttl 1h");
     assert!(succeed(&old, &cluster, "ttl token").contains("ends in"));
     succeed(&old, &cluster, "remove token");
+    let removal = cluster.applied();
     let plan = cluster.dir.join("plan");
-    succeed(&old, &cluster, &format!("undo --prefix token --yes --plan {}", plan.display()));
-    assert_eq!(cluster.succeed("get token"), "1");
+    succeed(&old, &cluster, &format!("undo {removal} --leased --yes --plan {}", plan.display()));
+    assert_eq!(cluster.succeed("get token").trim(), "1");
     cluster.stop(0, LONG);
     let mut command = Command::new(&old);
     let refused = command.args(cluster.command(0).get_args()).output().expect("it runs");

@@ -190,7 +190,8 @@ fn invalid_conditions_and_steps_are_refused() {
     let refused = |at, byte| refused_command("nested", at, byte);
     assert_eq!(refused(nested + 1, 1), DecodeError::Reserved("TTL kind"));
     assert_eq!(refused(nested + 12, 1), DecodeError::Reserved("value of a step without one"));
-    assert_eq!(refused(update + 1, 5), invalid("TTL kind", 5));
+    assert_eq!(refused(update + 1, 5), invalid("kind of transaction", 22), "its header lacks the flag");
+    assert_eq!(refused(update + 1, 6), invalid("TTL kind", 6));
     assert_eq!(refused(update + 20, 0), invalid("TTL", 0));
 }
 

@@ -244,6 +244,6 @@ fn large_values_pass_through_import_undo_export_backups_and_the_archive_c263() {
         succeeded(&restore_with(&restored, 0, &cluster.dir.join(source), &[]));
         restored.start_all();
         assert!(has_value(&restored, "k", &right), "{source}");
-        wait_until(LONG, "the restored cluster has the level", || level(&restored) == 9);
+        wait_until(LONG, "the restored cluster has the level", || level(&restored) == 12);
     }
 }

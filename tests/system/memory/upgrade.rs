@@ -26,7 +26,7 @@ fn a_full_node_keeps_its_keys_and_holds_as_many_again_c99() {
         assert_eq!(missing_mib(&mut cluster, MIB), None);
         let mut client = client(&cluster);
         assert_eq!(group.count(&mut client), keys);
-        assert!(cluster.succeed("upgrade finish").ends_with("from 8 to 12"));
+        assert_eq!(cluster.succeed("upgrade finish").trim(), "the feature level has risen from 8 to 12");
         assert!(Group { name: 0, numbers: 0..keys / 4 }.write(&cluster, 1_000, Ttl::Forever), "updates still fit");
         group.remove(&mut client);
         assert!(!group.write(&cluster, 1_000, Ttl::Forever));

@@ -116,8 +116,9 @@ fn a_wrong_clock_ends_no_native_ttl_also_after_a_rename_an_undo_and_a_restore_c3
     redis.check("RENAME renamed moved; SET native 2 KEEPTTL; SET undone-redis 1 EX 1800", "+OK; +OK; +OK");
     let [backup, plan] = ["backup", "plan"].map(|name| cluster.dir.join(name).display().to_string());
     cluster.ok(&["snapshot", "save", &backup]);
-    redis.check("DEL from-backup; DEL undone undone-redis", ":1; :2");
-    cluster.succeed(&format!("undo --prefix undone --yes --plan {plan}"));
+    redis.check("DEL from-backup", ":1");
+    redis.check("DEL undone undone-redis", ":2");
+    cluster.succeed(&format!("undo {} --leased --yes --plan {plan}", cluster.applied()));
     cluster.succeed(&format!("undo --prefix from-backup --from {backup} --leased --yes --plan {plan}"));
     redis.check("EXISTS undone-redis", ":1");
     let assert_only_native_keys_are_left = |mut redis: Resp| {

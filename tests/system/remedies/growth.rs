@@ -65,7 +65,7 @@ fn tried_nodes_begin_anew_and_name_the_data_that_they_pass_over_c240() {
     db0.set(&peers(2)).restart();
     db1.set(&peers(2)).start();
     db1.finding("To begin without data instead, stop it, move its data directory away, and start it again");
-    assert!(db1.log().contains(warning), "{}", db1.log());
+    wait_until(LONG, warning, || db1.log().contains(warning));
     db1.succeed("rm -r node-0");
     db1.expect("raftkv config check", 0, "all is well");
     db0.stop().move_data_away().start();

@@ -147,10 +147,6 @@ impl Appender<'_> {
     #[inline]
     pub fn keep_estimate(&mut self, now: Time, effects: &mut Effects) {
         let LogRules { clock, downtime, .. } = &mut *self.rules;
-        // The node with the Redis port may be the one that has not returned. Counting cannot harm the TTLs of other
-        // ports any more, once those are in log time.
-        let has_counted_before = downtime.stored.is_some_and(|stored| stored.logged_offset != NO_OFFSET);
-        downtime.is_counted |= has_counted_before && self.store.level() >= TTL_RULES_LEVEL;
         // An entry of an earlier term may have waited through the outage.
         let logged = clock.take_logged().filter(|(id, _)| id.term == self.raft.term() && *id > downtime.replayed);
         if let Some(((_, log_time), logged_offset)) = logged.zip(clock.offset()) {
@@ -181,6 +177,10 @@ impl Appender<'_> {
     /// Advances the decision on an outage, and keeps Raft from granting reads that could see the keys before it.
     #[inline]
     pub fn settle_outage(&mut self, now: Time, effects: &mut Effects) {
+        // The node with the Redis port may be the one that has not returned. Counting cannot harm the TTLs of other
+        // ports any more, once those are in log time.
+        let has_counted_before = self.rules.downtime.stored.is_some_and(|stored| stored.logged_offset != NO_OFFSET);
+        self.rules.downtime.is_counted |= has_counted_before && self.has_level(TTL_RULES_LEVEL);
         if self.rules.downtime.is_counted {
             let awaits_decision = self.own_outage_ms(now).is_some_and(|ms| !self.try_to_settle(now, ms, effects));
             if !awaits_decision {

@@ -29,9 +29,14 @@ impl Credential {
         Credential(crc32c::crc32c(password.as_bytes()).max(2))
     }
 
-    /// For an anonymous write: the users must still be these, because later ones may have the client's user (C-391).
+    /// For an anonymous write: the users in which the client's node has found none for its certificate (C-394).
     pub fn of_users(users: &Users) -> Credential {
         Credential(crc32c::crc32c(&users.revision().0.to_le_bytes()).max(2))
+    }
+
+    /// Whether the node of an anonymous write may only have lacked the client's user.
+    pub fn names_other_users(self, users: &Users) -> bool {
+        self != Credential::NONE && self != Credential::of_users(users)
     }
 
     pub fn is_valid(self, user: UserId, users: &Users) -> bool {

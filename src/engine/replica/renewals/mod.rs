@@ -122,7 +122,7 @@ impl LeaseRenewals {
 
     /// Handles a client's request to renew leases.
     pub fn request(&mut self, now: Time, write: &QueuedWrite, appender: &Appender<'_>, effects: &mut Effects) {
-        let QueuedWrite { reply_to, deadline, ref proposal, .. } = *write;
+        let QueuedWrite { reply_to, deadline, ref proposal, credential } = *write;
         let Ok(Command::KeepLeases(leases)) = Command::decode(&proposal.body) else { return };
         // Any other node refuses a query as it refuses a renewal.
         if proposal.sequence == LEASE_QUERY && appender.raft.is_leader() {
@@ -134,6 +134,9 @@ impl LeaseRenewals {
             return effects.answer_write(reply_to, result);
         }
         if !may_renew_leases(proposal.user, leases, appender.store) {
+            if credential.names_other_users(appender.store.users()) {
+                return effects.not_executed(reply_to, Reason::Overload, None);
+            }
             return effects.answer_write(reply_to, WriteResult::Done(Outcome::Denied, Index(0)));
         }
         let before = self.leases.len();
@@ -316,7 +319,7 @@ fn refusal(Appender { raft, states, .. }: &Appender<'_>) -> Option<WriteResult> 
 
 /// Whether the user may renew these leases. One renewal entry carries the requests of many users, so the leader checks
 /// each request before appending the entry. The early check is safe because a lease's user never changes.
-pub(super) fn may_renew_leases(user: UserId, mut leases: impl Iterator<Item = SessionId>, store: &Store) -> bool {
+fn may_renew_leases(user: UserId, mut leases: impl Iterator<Item = SessionId>, store: &Store) -> bool {
     let users = store.users();
     let sessions = store.sessions();
     let is_writer = users.may_somewhere(user, Rights::WRITE);

@@ -133,12 +133,23 @@ fn the_leader_checks_the_password_of_a_forwarded_write_c391() {
 fn a_client_is_not_denied_because_its_follower_lacks_its_user_c394() {
     let mut rig = forwarding();
     let outdated = Credential::of_users(rig.replicas[1].store().users());
-    rig.command(0, 1, &Command::ChangeUsers(UserChange { name: "app", action: UserAction::Add(None) }));
+    let password = PasswordHash::with_bcrypt(b"secret", 4, [1; 16]).expect("a hash");
+    let action = UserAction::Add(Some(password.as_bytes()));
+    rig.command(0, 1, &Command::ChangeUsers(UserChange { name: "app", action }));
+    rig.credential = outdated;
+    assert!(matches!(result(&rig.command(1, 1, &UPDATE)), WriteResult::Done(Outcome::Created, _)), "anybody may");
+
+    rig.credential = Credential::NONE;
+    for (name, action) in
+        [("app", UserAction::Grant(Rights::ALL, b"")), ("default", UserAction::Revoke(Rights::ALL, b""))]
+    {
+        rig.command(0, 1, &Command::ChangeUsers(UserChange { name, action }));
+    }
     rig.credential = outdated;
     let try_again = WriteResult::NotExecuted { reason: Reason::Overload, leader: None };
     assert_eq!(result(&rig.command(1, 1, &UPDATE)), try_again);
     rig.credential = Credential::of_users(rig.replicas[0].store().users());
-    assert!(matches!(result(&rig.command(1, 1, &UPDATE)), WriteResult::Done(Outcome::Created, _)));
+    assert_eq!(result(&rig.command(1, 1, &UPDATE)), WriteResult::Done(Outcome::Denied, Index(0)));
 }
 
 /// A client gives its lease up if the renewal is denied.

@@ -589,7 +589,9 @@ fn a_short_log_counts_as_damage_only_at_the_members_own_addresses_c38() {
 
 #[test]
 fn a_peer_before_0_10_0_is_refused_with_both_ways_to_upgrade_c36() {
-    for rig in [Rig::unformed(3), Rig::led(3)] {
+    let mut led = Rig::unformed(3);
+    led.lead_at_base_level();
+    for rig in [Rig::unformed(3), led] {
         let of_level = |feature_level| Hello { feature_level, ..rig.replicas[1].hello() };
         assert_eq!(rig.replicas[0].admit(&of_level(11)), Ok(()));
         let refusal = rig.replicas[0].admit(&of_level(10)).expect_err("that is the level of 0.9.0").to_string();

@@ -8,7 +8,6 @@ use protocol::{EntryId, Index, SessionId, UserId};
 use raft::Proposal;
 
 use crate::replica::appender::Appender;
-use crate::replica::renewals::may_renew_leases;
 use crate::replica::{KnownUsers, WriteResult};
 
 /// Refuses a write from a user who has no permissions at all, before the write uses log space. A write in the user's
@@ -65,9 +64,6 @@ pub fn knows_passwords(password_change: Option<EntryId>, appender: &Appender<'_>
 #[cold]
 pub fn would_refuse_user(proposal: &Proposal, store: &Store) -> bool {
     let Proposal { user, session, sequence, .. } = *proposal;
-    match Command::decode(&proposal.body) {
-        Ok(Command::KeepLeases(leases)) => !may_renew_leases(user, leases, store),
-        Ok(command) => store.refuses_user(Origin { user, session, sequence, ..Origin::default() }, &command),
-        Err(_) => false,
-    }
+    let origin = Origin { user, session, sequence, ..Origin::default() };
+    Command::decode(&proposal.body).is_ok_and(|command| store.refuses_user(origin, &command))
 }

@@ -55,10 +55,10 @@ impl Checks<'_> {
         self.check_forwarded_term(write.reply_to)?;
         self.check_read_only(proposal)?;
         divert_if(access::must_wait_for_permissions(proposal, self.users, &self.appender), Diversion::Block)?;
-        self.check_anonymous(write, password_change)?;
         divert_if(Command::keeps_leases(&proposal.body), Diversion::Renew)?;
         divert_if(self.memory.must_delay(write, self.appender.raft), Diversion::Delay)?;
         divert_if(Command::is_dated(&proposal.body), Diversion::ConvertTimes)?;
+        self.check_anonymous(write, password_change)?;
         self.check_permissions(proposal)?;
         divert_if(self.appender.states.awaits_successor(self.appender.raft), Diversion::Block)?;
         self.check_capacity(now, proposal)?;
@@ -106,7 +106,7 @@ impl Checks<'_> {
             return Ok(());
         }
         divert_if(self.appender.is_new_leader(), Diversion::Block)?;
-        if write.credential == Credential::of_users(self.appender.store.users()) {
+        if !write.credential.names_other_users(self.appender.store.users()) {
             return Ok(());
         }
         divert_if(access::would_refuse_user(&write.proposal, self.appender.store), refusal(Reason::Overload))?;

@@ -505,6 +505,7 @@ fn a_new_watch_gets_no_change_from_the_buffer_that_a_client_has_had_discarded_c4
     ];
     for (actions, expected) in cases {
         let mut rig = Rig::new();
+        rig.store.record_values();
         rig.execute(&Command::History(HistoryAction::On));
         rig.write(&["secret", "-secret", "other"]);
         actions.iter().for_each(|action| drop(rig.execute(&Command::History(*action))));

@@ -50,7 +50,12 @@ impl Client {
                 let frames = Vec::from_iter(std::iter::from_fn(|| Frame::read(&mut rest)));
                 let has_data = frames.iter().any(|frame| frame.kind == grpc::DATA);
                 if !has_data && !frames.iter().any(|frame| frame.is_last) {
-                    return Answer::None;
+                    // A connection without a user is closed after the login timeout.
+                    return if frames.iter().any(|frame| frame.kind == grpc::GOAWAY) {
+                        Answer::NotNow
+                    } else {
+                        Answer::None
+                    };
                 }
                 let says = |text: &str| bytes.windows(text.len()).any(|part| part == text.as_bytes());
                 let is_denied = says("denied") || says("empty") || frames.iter().any(|frame| frame.says("denied"));
@@ -140,8 +145,8 @@ fn a_follower_that_has_missed_the_restriction_too_gets_no_denial_from_the_leader
 fn a_certificate_without_a_user_is_denied_only_once_a_majority_has_confirmed_that_c394() {
     for (protocol, ask) in PORTS.into_iter().flat_map(|port| [(port, PUT), (port, GET)]) {
         let mut cluster = cluster();
-        let mut client = Client::connect(&mut cluster, 1, protocol, "new", 7);
         for (is_cut_off, expected, lines) in [(false, Answer::Denied, 1), (true, Answer::NotNow, 0)] {
+            let mut client = Client::connect(&mut cluster, 1, protocol, "new", 7);
             cluster.nodes[1].is_cut_off = is_cut_off;
             ask(&mut client, &mut cluster);
             cluster.pass(Span::secs(8));

@@ -55,8 +55,8 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, verb: &UpgradeVerb) ->
 
 fn failed(error: &client::Error) -> Report {
     if error.reason == Reason::Malformed {
-        let hint = "upgrade and restart all nodes first";
-        return Report::new("CANNOT_CHANGE", exit_code::CONFLICT, "the leader runs an older version", hint);
+        let what = format!("the node at {} runs an older version", error.endpoint.as_deref().unwrap_or("an endpoint"));
+        return Report::new("CANNOT_CHANGE", exit_code::NOT_APPLIED, what, "upgrade and restart all nodes first");
     }
     let report = Report::of(error, SUBJECT);
     if report.effect == Effect::Unknown { report.with_hint("it is safe to run the command again") } else { report }

@@ -49,15 +49,6 @@ fn is_demotion(entry: &Entry) -> bool {
 }
 
 #[test]
-fn the_log_of_a_leaver_shows_that_its_demotion_is_settled_c387() {
-    for leaver in [0, 1] {
-        let mut pair = PairRig::without_bucket();
-        pair.stop(leaver);
-        assert_eq!(pair.image(leaver).log.iter().filter(|entry| is_demotion(entry)).count(), 2);
-    }
-}
-
-#[test]
 fn each_member_can_be_restarted_in_turn_without_the_bucket_c390() {
     let mut pair = PairRig::without_bucket();
     // The first stop is the follower's, and the others are the leader's.

@@ -315,8 +315,9 @@ mod tests {
 
     #[test]
     fn a_majority_of_empty_data_directories_suggests_recover() {
-        let advice = "node 1 has a new disk: `raftkv member replace 1`".to_owned();
-        let survivor = changed(node(0, Role::Follower), |status| status.notes.push(advice));
+        let advice = health::Finding::new(health::Kind::Refused, "node 1 has a new disk")
+            .advising(protocol::cause::Advice::ReplaceMember, ": `raftkv member replace 1`");
+        let survivor = changed(node(0, Role::Follower), |status| health::Finding::report(vec![advice], status));
         let said = problems(&rows(&[survivor.clone(), with_empty_disk(1), with_empty_disk(2)], true)).join("\n");
         assert!(said.contains("nodes 1, 2") && said.contains("raftkv recover") && !said.contains("replace"), "{said}");
         let said = problems(&rows(&[survivor, with_empty_disk(1), down("h:2")], true)).join("\n");
