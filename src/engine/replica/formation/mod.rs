@@ -447,6 +447,11 @@ impl Formation {
         (hello.incarnation == member.incarnation).then_some(hello.feature_level)
     }
 
+    /// Whether the node is connected, and supports only a lower feature level than this one.
+    pub(super) fn is_older(&self, id: NodeId) -> bool {
+        self.links.get(&id).is_some_and(|link| link.hello.feature_level < protocol::FEATURE_LEVEL)
+    }
+
     pub(super) fn is_connected(&self, id: NodeId) -> bool {
         self.links.contains_key(&id)
     }

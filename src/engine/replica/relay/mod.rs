@@ -25,7 +25,7 @@ use kv::Executed;
 use protocol::command::Command;
 use protocol::forward::{ForwardResult, Write};
 use protocol::message::{Envelope, Message};
-use protocol::{EntryHeader, EntryKind, Index, NodeId, SessionId, Term};
+use protocol::{EntryHeader, EntryKind, Index, NodeId, SessionId, Term, UserId};
 use raft::{Proposal, Raft};
 
 use super::appender::Appender;
@@ -71,7 +71,8 @@ impl Relay {
     }
 
     pub fn push(&mut self, relayed: Relayed) {
-        self.queues[usize::from(Command::keeps_leases(&relayed.write.body))].push(relayed);
+        let (_, command) = Credential::split(&relayed.write.body);
+        self.queues[usize::from(Command::keeps_leases(command))].push(relayed);
     }
 
     /// Takes a native client's write, for which [`Route::of_attempts`] has a leader.
@@ -166,6 +167,10 @@ impl Relay {
             if leader == appender.formation.id() {
                 let credential = Credential::take(&mut write.body);
                 return Some(relayed_write(now, (leader, term), number, write, credential, body_checksum));
+            }
+            // Version 0.10.0 refuses an anonymous write that names other users, even if anybody may make it (C-394).
+            if write.user == UserId::ANONYMOUS && appender.formation.is_older(leader) {
+                Credential::take(&mut write.body);
             }
             let envelope = appender.formation.envelope(leader, Message::Forward { number, write });
             effects.messages.push(Envelope { term, ..envelope }.into());

@@ -219,3 +219,46 @@ fn a_forwarded_result_weighs_what_the_writes_before_it_can_leave_c27() {
         assert_eq!(rig.replicas[0].raft().expect("a member").last().index.0 - before.0, 1 + admitted);
     }
 }
+
+/// The write of a certificate for which node 1 finds no user.
+fn anonymous(rig: &Rig, command: &[u8]) -> Write {
+    let prefix = Credential::of_users(rig.replicas[1].store().users()).prefix();
+    Write { body: [&prefix, command].concat().into(), ..Write::default() }
+}
+
+/// The writes that node 1 forwards in its next batch.
+fn forwarded(rig: &mut Rig) -> Vec<Write> {
+    let mut effects = Effects::default();
+    rig.replicas[1].effects(rig.now, &mut effects);
+    let write = |message| match message {
+        PeerMessage::Envelope(Envelope { message: Message::Forward { write, .. }, .. }) => Some(write),
+        _ => None,
+    };
+    effects.messages.into_iter().filter_map(write).collect()
+}
+
+/// Counterexample: the renewal waits behind the writes, and a tag takes the place of its sequence number.
+#[test]
+fn a_renewal_that_names_the_users_is_still_forwarded_as_a_renewal_c394() {
+    let mut rig = Rig::led(3);
+    let mut renewal = Vec::new();
+    Command::encode_keep_leases(&[rig.open_lease(1)], &mut renewal);
+    let write = Write { sequence: crate::replica::AWAITED_RENEWAL, ..anonymous(&rig, &renewal) };
+    rig.relay_write(1, write.clone());
+    assert_eq!(forwarded(&mut rig), [write]);
+}
+
+/// Version 0.10.0 refuses such a write whenever its users differ, even if anybody may make it.
+#[test]
+fn a_relayed_write_names_the_users_only_to_a_leader_of_level_12_c394() {
+    for (feature_level, names_users) in [(11, false), (12, true)] {
+        let mut rig = Rig::unformed(3);
+        rig.lead_at_base_level();
+        let hello = Hello { feature_level, ..rig.replicas[0].hello() };
+        rig.replicas[1].step(rig.now, Input::Connected(hello));
+        rig.wait(Span::millis(200));
+        rig.relay_write(1, anonymous(&rig, &program(Op::Remove).body));
+        let credential = Credential::split(&forwarded(&mut rig)[0].body).0;
+        assert_eq!(credential != Credential::NONE, names_users);
+    }
+}
