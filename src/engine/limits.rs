@@ -11,7 +11,7 @@ pub const COPIED_COMMAND_BYTES_MAX: usize = 4 * 1024;
 
 /// How long a login waits for a majority to confirm that the user table is current, in milliseconds. After that, the local table is used.
 pub const LOGIN_CONFIRMATION_MS: u64 = 300;
-/// The same for a denial, in milliseconds. It is longer, because no permitted request waits for it (C-394).
+/// The same for a denial, in milliseconds. It is longer, because a distant follower must get its answer (C-394).
 pub const DENIAL_CONFIRMATION_MS: u64 = 2_000;
 
 // The store and its history.

@@ -18,7 +18,7 @@ use super::overdue::{OVERDUE, is_overdue};
 use super::reads::{Read, ReadKind};
 use super::transactions::Continue;
 use super::watches::WatchId;
-use super::{Confirmation, Connection, Login, PendingLogin, Refusal, Respond, Response, Service};
+use super::{Connection, Login, PendingLogin, Refusal, Respond, Response, Service};
 use crate::limits;
 use crate::replica::{
     Called, Completion, ConnectionId, NotChanged, NotLed, ReplyTo, Request, SnapshotFile, WriteResult,
@@ -205,7 +205,12 @@ impl Service {
                 }
                 match read.kind {
                     ReadKind::Login(login) => self.logins.push(*login),
-                    ReadKind::Confirmation => respond(read.tag, Response::Confirmation(Confirmation::Refused)),
+                    ReadKind::Confirmation(mut doubted) => {
+                        respond(
+                            read.tag,
+                            Response::Confirmation(self.end_doubt(&mut doubted, Some(connection), false)),
+                        );
+                    }
                     _ => respond(read.tag, Response::Refused(read_refusal(reason, leader))),
                 }
             }
@@ -248,6 +253,9 @@ impl Service {
             Due::Finished(reply_to, finished) if finished.is_of_write() => self.end_orphan(reply_to.connection),
             Due::Finished(..) | Due::Watch(_) | Due::Progress(_) | Due::Unconfirmed(..) => {}
             Due::Read(mut read, _) | Due::Refused(mut read, ..) => {
+                if let ReadKind::Confirmation(doubted) = &mut read.kind {
+                    self.end_doubt(doubted, None, false);
+                }
                 self.credits.give_back(1);
                 self.release_read(&mut read);
                 self.close_own_view(&read);
@@ -326,7 +334,9 @@ impl Service {
                 self.audit_denial_of(read.login, connection, "read", kind.keys());
             }
             ReadKind::Permit => respond(tag, Response::Permit),
-            ReadKind::Confirmation => respond(tag, Response::Confirmation(Confirmation::Granted)),
+            ReadKind::Confirmation(doubted) => {
+                respond(tag, Response::Confirmation(self.end_doubt(doubted, Some(connection), true)));
+            }
             ReadKind::Get(key) | ReadKind::Expiry(key) => {
                 let (found, clock) = (pinned.found(key), || self.published.key_clock(self.now));
                 if read.removes_overdue && is_overdue(found, clock) {

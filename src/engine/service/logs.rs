@@ -21,7 +21,7 @@ use super::answers::Finished;
 use super::reads::Read;
 use super::window::Weight;
 use super::{Connection, Identity, Keys, Response, Service, Tag};
-use crate::audit::{AuditLog, AuditResult, Audited, LogKeys, Who};
+use crate::audit::{AuditLog, Audited, LogKeys, Who};
 use crate::limits::{LOGGED_KEY_BYTES_MAX, PENDING_REPORT_MS};
 use crate::replica::WriteResult;
 use crate::slow::{Ending, SlowLog, SlowRequest, Timer};
@@ -270,14 +270,10 @@ impl Service {
         action: &str,
         keys: Option<Keys<'_>>,
     ) {
-        if connection.doubts_denial {
-            return;
-        }
         let users = &self.known_users().users;
         let user = users.name_of(connection.caller.user_of(login, users));
         let audited = Audited::begin(user, connection.caller.address, action);
-        let audited = keys.into_iter().fold(audited, with_keys);
-        self.end_audit(audited, AuditResult::Denied, self.published.applied());
+        self.audit_or_hold(connection, keys.into_iter().fold(audited, with_keys));
     }
 
     /// Forgets the write that has finished under this tag, and reports it if it was slow or denied.

@@ -62,7 +62,7 @@ pub use answers::Answer;
 pub use caller::{Caller, Identity, Keys};
 pub use charges::SHORT_READ_BYTES;
 pub use checks::SizeLimits;
-pub use denials::{Confirmation, Doubt};
+pub use denials::{Confirmation, Denial, Doubt};
 pub use history::PastQuery;
 pub use logs::{Described, RequestLogs};
 pub use overdue::is_overdue;
@@ -120,7 +120,7 @@ pub struct Connection {
     renewals: renewals::RenewalPace,
     allowance: scans::ScanAllowance,
     report_allowance: scans::ScanAllowance,
-    doubts_denial: bool,
+    judging: denials::Judging,
 }
 
 /// The requests in flight of one io thread.
@@ -418,7 +418,7 @@ impl Connection {
             renewals: Default::default(),
             allowance: Default::default(),
             report_allowance: Default::default(),
-            doubts_denial: false,
+            judging: denials::Judging::default(),
         }
     }
 

@@ -102,7 +102,7 @@ pub(super) enum ReadKind {
     Roles,
     Login(Box<Login>),
     /// A denied request waits for the permit.
-    Confirmation,
+    Confirmation(Box<super::denials::Doubted>),
     /// Only the permit is wanted. The front end reads the store itself.
     Permit,
 }
@@ -414,7 +414,7 @@ impl ReadKind {
     /// Whether the response is encoded at once, and must therefore wait until the connection can take it.
     #[inline]
     pub(super) fn has_output(&self) -> bool {
-        !matches!(self, ReadKind::Permit | ReadKind::Login(_) | ReadKind::Confirmation | ReadKind::NamedLeases(_))
+        !matches!(self, ReadKind::Permit | ReadKind::Login(_) | ReadKind::Confirmation(_) | ReadKind::NamedLeases(_))
     }
 
     /// The first keys that the read names.
@@ -443,7 +443,7 @@ impl ReadKind {
             | ReadKind::Users
             | ReadKind::Roles
             | ReadKind::Login(_)
-            | ReadKind::Confirmation
+            | ReadKind::Confirmation(_)
             | ReadKind::Permit => true,
         }
     }

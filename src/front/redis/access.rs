@@ -101,8 +101,12 @@ impl Call<'_, '_> {
     /// Begins the judging of a command. See [`Call::end_judging`].
     #[inline]
     pub(super) fn begin_judging(&mut self) {
-        let has_permit = self.client.permit == Permit::Granted;
-        let confirmation = if has_permit { Confirmation::Granted } else { self.client.confirmation };
+        let confirmation = match self.client.confirmation {
+            Confirmation::None if self.client.permit == Permit::Granted => {
+                Confirmation::Ended { has_permit: true, is_audited: false }
+            }
+            own => own,
+        };
         self.turn.service.begin_judging(self.turn.connection, confirmation);
     }
 

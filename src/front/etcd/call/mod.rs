@@ -14,7 +14,7 @@ pub mod work;
 
 use base::account::{PREPAID_BYTES, Reservation, Share};
 use base::time::Time;
-use engine::service::{Confirmation, Doubt, Identity};
+use engine::service::{Confirmation, Denial, Doubt, Identity};
 use engine::slow::{Ending, Timer};
 use etcd_wire::protobuf::{Fields, Value};
 use protocol::Index;
@@ -257,7 +257,9 @@ impl Call {
     #[inline]
     fn judge(&mut self, context: &mut Context<'_>, method: &Method, outlet: &mut Outlet<'_>) -> Result<(), Halt> {
         if self.work.confirmation == Confirmation::Asked {
-            return Err(Halt::Wait);
+            // The other watches of a stream go on.
+            let Task::Watching(watches) = &mut self.work.task else { return Err(Halt::Wait) };
+            return watches.next(context, &mut self.reply);
         }
         // A stream begins to judge when it takes a request.
         if self.work.is_untouched() && !method.takes_stream() {
@@ -307,7 +309,7 @@ impl Call {
             (Task::Watching(watches), _) => return watches.next(context, reply),
             (Task::Renewing(renewals), Some(request)) if renewals.has_capacity(&context.service.ledger) => {
                 context.service.begin_judging(context.connection, work.confirmation);
-                if context.connection.doubts_denial() {
+                if context.connection.denial() != Denial::Final {
                     context.service.check_logged_in(context.connection)?;
                 }
                 renewals.request(context, request)?

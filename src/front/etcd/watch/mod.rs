@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use base::time::{Span, Time};
 use engine::limits::FAR_BEHIND_REVISIONS;
-use engine::service::{Refusal, Response};
+use engine::service::{Denial, Refusal, Response};
 use etcd_wire::messages::{self, WatchCancelRequest, WatchCreateRequest, WatchRequest, WatchResponse};
 use kv::Cursor;
 use protocol::Index;
@@ -222,12 +222,11 @@ impl Watches {
         let refusal = match request.watch_id {
             _ if self.has_invalid_token || !has_password => Some(INVALID_TOKEN.into()),
             _ if request.start_revision < 0 => Some(Status::COMPACTED.text),
-            _ if let Err(denial) = context.check_read(range) => {
-                if context.connection.doubts_denial() {
-                    return Err(denial.into());
-                }
-                Some(DENIED.into())
-            }
+            _ if let Err(denial) = context.check_read(range) => match context.connection.denial() {
+                Denial::Final => Some(DENIED.into()),
+                Denial::Doubted => return Err(denial.into()),
+                Denial::Unconfirmed => Some(Status::NO_LEADER.text),
+            },
             _ if !span.contains(&span.from) => Some("mvcc: watcher range is empty".into()),
             id if id != 0 && self.numbers.contains_key(&id) => {
                 Some("mvcc: duplicate watch ID provided on the WatchStream".into())

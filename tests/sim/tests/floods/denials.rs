@@ -145,12 +145,13 @@ fn a_follower_that_has_missed_the_restriction_too_gets_no_denial_from_the_leader
 fn a_certificate_without_a_user_is_denied_only_once_a_majority_has_confirmed_that_c394() {
     for (protocol, ask) in PORTS.into_iter().flat_map(|port| [(port, PUT), (port, GET)]) {
         let mut cluster = cluster();
-        for (is_cut_off, expected, lines) in [(false, Answer::Denied, 1), (true, Answer::NotNow, 0)] {
+        for (is_cut_off, expected) in [(false, Answer::Denied), (true, Answer::NotNow)] {
             let mut client = Client::connect(&mut cluster, 1, protocol, "new", 7);
             cluster.nodes[1].is_cut_off = is_cut_off;
             ask(&mut client, &mut cluster);
             cluster.pass(Span::secs(8));
-            assert_eq!((client.answer(&mut cluster), logged("audit").len()), (expected, lines), "{protocol:?}");
+            assert_eq!(client.answer(&mut cluster), expected, "{protocol:?}");
+            assert!((usize::from(!is_cut_off)..=1).contains(&logged("audit").len()), "{protocol:?}");
         }
     }
 }
@@ -170,4 +171,68 @@ fn a_certificate_without_a_user_waits_for_no_permit_where_default_suffices_c394(
         cluster.pass(Span::secs(1));
         assert_eq!(client.answer(&mut cluster), Answer::Done, "{protocol:?}");
     }
+}
+
+fn serializable(key: &str) -> Message {
+    Message::default().with_bytes(1, key).with_number(7, 1)
+}
+
+/// Counterexample: the delay tells the client that it is denied, so it probes the keys without a trace.
+#[test]
+fn a_denial_is_audited_although_its_client_does_not_wait_for_it_c394() {
+    let ends: [Ask; 2] = [
+        |client, cluster| cluster.send(client.socket, &grpc::cancel(client.stream())),
+        |client, cluster| {
+            cluster.socket(client.socket).is_shut_down = true;
+            cluster.notify(client.socket, true);
+        },
+    ];
+    for (end, is_cut_off) in ends.into_iter().flat_map(|end| [(end, false), (end, true)]) {
+        let mut cluster = cluster();
+        let mut client = Client::connect(&mut cluster, 1, Protocol::Etcd, "app", 7);
+        cluster.nodes[1].is_cut_off = is_cut_off;
+        client.etcd(&mut cluster, "KV/Range", serializable("other/key"));
+        cluster.run(1);
+        end(&mut client, &mut cluster);
+        cluster.run(1);
+        cluster.pass(Span::secs(3));
+        assert_eq!(logged("audit").len(), 1);
+    }
+}
+
+#[test]
+fn the_denials_of_one_pipeline_share_their_wait_c394() {
+    let mut cluster = cluster();
+    let mut client = Client::connect(&mut cluster, 1, Protocol::Native, "app", 7);
+    for key in std::iter::repeat_n(&b"other/key"[..], 5).chain([&b"app/key"[..]]) {
+        let header = RequestHeader { read_mode: ReadMode::Local, ..RequestHeader::default() };
+        client.native_with(&mut cluster, header, Request::Get { key });
+    }
+    // Only the follower runs from the first answer on, so no further permit can be granted.
+    let mut has_answer = || {
+        cluster.run_once();
+        !cluster.socket(client.socket).output.is_empty()
+    };
+    assert!((0..10).any(|_| has_answer()));
+    (0..3).for_each(|_| _ = cluster.run(1));
+    assert_eq!((client.replies(&mut cluster), logged("audit").len()), (6, 5));
+}
+
+/// Clients give up all watches of a stream that fails.
+#[test]
+fn an_unconfirmed_denial_of_a_watch_leaves_its_stream_open_c394() {
+    let mut cluster = cluster();
+    change_unseen(&mut cluster, &[("default", UserAction::Grant(Rights::READ, b"public/"))]);
+    cluster.pass(Span::secs(1));
+    let client = Client::connect(&mut cluster, 1, Protocol::Etcd, "nobody", 7);
+    cluster.nodes[1].is_cut_off = true;
+    let create = Message::default().with_bytes(1, Message::default().with_bytes(1, "other/key"));
+    let message = [&[0][..], &(create.0.len() as u32).to_be_bytes(), &create.0].concat();
+    let headers = grpc::frame(grpc::HEADERS, grpc::END_HEADERS, 1, &grpc::headers("/etcdserverpb.Watch/Watch"));
+    cluster.send(client.socket, &[headers, grpc::frame(grpc::DATA, 0, 1, &message)].concat());
+    cluster.pass(Span::secs(3));
+    let bytes = cluster.receive(client.socket);
+    let mut rest = &bytes[..];
+    assert!(std::iter::from_fn(|| Frame::read(&mut rest)).all(|frame| !frame.is_last));
+    assert!(bytes.windows(9).any(|text| text == b"no leader"));
 }
