@@ -153,3 +153,27 @@ fn a_majority_counts_an_outage_without_the_node_that_has_the_redis_port_c366() {
     }
     assert_eq!(cluster.cli(&["--timeout=60s", "get", "token"]).status.code(), Some(3));
 }
+
+#[test]
+fn a_redis_port_that_was_removed_before_the_upgrade_ends_no_ttl_c366() {
+    let mut cluster = Cluster::prepare("redis-outage-removed-port", 1, crate::harness::Setup::with_flags(WAIT));
+    cluster = cluster.begin_at_base_level();
+    start_node(&mut cluster, 0);
+    cluster.succeed("put written 1");
+    let stale = record(&cluster, 0);
+    cluster.stop(0, TIMEOUT);
+    // The log has had another offset since.
+    let stale = ClockRecord { logged_offset: stale.logged_offset - HOUR_MS, ..stale };
+    clock_record::write(&Disk::real(), &cluster.data(0), stale).expect("it is written");
+    cluster.start_node(0);
+    for line in ["put lock 1 --ttl 1h", "upgrade finish", "snapshot take"] {
+        cluster.succeed(line);
+    }
+    for _ in 0..2 {
+        cluster.stop(0, TIMEOUT);
+        age(&cluster, 0, 2);
+        cluster.start_node(0);
+        cluster.succeed("update written 2");
+        cluster.succeed("get lock");
+    }
+}

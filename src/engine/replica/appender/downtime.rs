@@ -171,18 +171,18 @@ impl Appender<'_> {
     /// Whether this node leads, and has yet to decide on an outage. No write and no entry with the time may precede that.
     #[inline]
     pub(super) fn has_open_outage(&self, now: Time) -> bool {
-        self.rules.downtime.is_counted && self.own_outage_ms(now).is_some()
+        self.counts_outages() && self.own_outage_ms(now).is_some()
     }
 
     /// Advances the decision on an outage, and keeps Raft from granting reads that could see the keys before it.
     #[inline]
     pub fn settle_outage(&mut self, now: Time, effects: &mut Effects) {
-        // The node with the Redis port may be the one that has not returned. Counting cannot harm the TTLs of other
-        // ports any more, once those are in log time.
-        let has_counted_before = self.rules.downtime.stored.is_some_and(|stored| stored.logged_offset != NO_OFFSET);
-        self.rules.downtime.is_counted |= has_counted_before && self.has_level(TTL_RULES_LEVEL);
-        if self.rules.downtime.is_counted {
-            let awaits_decision = self.own_outage_ms(now).is_some_and(|ms| !self.try_to_settle(now, ms, effects));
+        let Downtime { is_counted, stored, replayed, .. } = self.rules.downtime;
+        if is_counted || stored.is_some() {
+            let counts_outages = self.counts_outages();
+            self.rules.downtime.is_counted |= counts_outages && self.store.applied() >= replayed.index;
+            let outage_ms = if counts_outages { self.own_outage_ms(now) } else { None };
+            let awaits_decision = outage_ms.is_some_and(|ms| !self.try_to_settle(now, ms, effects));
             if !awaits_decision {
                 self.rules.downtime.survey = None;
             }
@@ -190,6 +190,17 @@ impl Appender<'_> {
             let after_decision = if raised_at.term == self.raft.term() { raised_at.index } else { Index(0) };
             self.raft.grant_reads_from(if awaits_decision { Index(u64::MAX) } else { after_decision });
         }
+    }
+
+    /// The node with the Redis port may be the one that has not returned. From level 12, a record that the previous
+    /// process has kept up to date stands in for it. Only the replay of the log shows whether the record is that.
+    #[inline]
+    fn counts_outages(&self) -> bool {
+        let Downtime { is_counted, stored, replayed, .. } = self.rules.downtime;
+        let is_current = |record: ClockRecord| {
+            self.store.applied() < replayed.index || self.store.clock_offset() == Some(record.logged_offset)
+        };
+        is_counted || stored.is_some_and(is_current) && self.has_level(TTL_RULES_LEVEL)
     }
 
     /// Leader only: how far this node's estimate is ahead of the key time, if that is an outage.
@@ -221,7 +232,7 @@ impl Appender<'_> {
                 self.rules.expiry.note_appended(id);
                 self.append_time_entry(now);
                 effects.notices.push(format!(
-                    "after an outage, the TTLs of keys count {} s since the last entry",
+                    "after an outage, the TTLs with the rule of the Redis port count {} s since the last entry",
                     (ms + MARGIN_MS) / 1_000
                 ));
             }
