@@ -94,11 +94,11 @@ impl PastKeys {
         }
     }
 
-    /// How far that key time is ahead of the log time.
-    pub fn downtime_ms(&self) -> u64 {
+    /// The log time of the file's last entry.
+    pub fn log_time(&self) -> protocol::LogTime {
         match &self.contents {
-            Contents::Backup(backup) => backup.downtime_ms(),
-            Contents::Etcd(_) => 0,
+            Contents::Backup(backup) => backup.past().log_time,
+            Contents::Etcd(_) => protocol::LogTime(0),
         }
     }
 

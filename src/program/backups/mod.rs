@@ -298,7 +298,7 @@ pub(crate) fn open_backup(
         time: dated.map(|dated| dated.time).or(keys.time()),
         dated: dated.or(keys.chosen.dated),
         offset_ms: keys.offset_ms(),
-        downtime_ms: keys.downtime_ms(),
+        log_time: keys.log_time(),
         read: Box::new(move |from, to, visit| {
             // The closure owns the replayed file, which has to stay open for as long as it may be read.
             let _owned = &replayed;

@@ -26,7 +26,8 @@ pub struct Past {
     pub stamps: Stamps,
     /// The time of the last entry in seconds since 1970. The file knows nothing about any later time.
     pub end: Option<u64>,
-    log_time: LogTime,
+    /// The log time of the last entry.
+    pub log_time: LogTime,
 }
 
 /// The state that a return to an earlier revision has left out.
@@ -75,11 +76,7 @@ impl Past {
 impl Backup {
     /// The leader's wall clock minus the file's key time in milliseconds, if the file has the time.
     pub fn key_time_offset(&self) -> Option<i64> {
-        self.past.stamps.offset()?.checked_sub_unsigned(self.downtime_ms())
-    }
-
-    pub fn downtime_ms(&self) -> u64 {
-        self.header.features.downtime_ms
+        self.past.stamps.offset()?.checked_sub_unsigned(self.header.features.downtime_ms)
     }
 
     /// Passes the keys in `from..to` to `visit`, as they were at a revision of [`Backup::past`].

@@ -29,7 +29,7 @@ pub struct BackupKeys {
     pub dated: Option<Dated>,
     /// The backup's wall clock minus its key time in milliseconds, if it has the time.
     pub offset_ms: Option<i64>,
-    /// How far that key time is ahead of the log time.
-    pub downtime_ms: u64,
+    /// The log time of the backup's last entry.
+    pub log_time: protocol::LogTime,
     pub read: ReadKeys,
 }

@@ -316,11 +316,12 @@ impl<'u, 'a> Planner<'u, 'a> {
             Some(_) => Expiry::With(named.get(&expiry.lease_name()).copied().unwrap_or_default()),
             None => expiry,
         };
-        // Without an offset, no key lives too long, because both times only lag.
+        // Without an offset, no key lives too long, because key time only lags.
         let of_key_time = backup.offset_ms.unwrap_or(0);
-        // The cluster's own log time has run on since the backup, and depends on no wall clock.
+        // A TTL in log time depends on no wall clock. In another cluster, it goes on from the backup, as in a restore.
         let of_own_log_time = if is_own { self.undo.cluster.log_time_offset_ms() } else { None };
-        let of_log_time = of_own_log_time.unwrap_or(of_key_time.saturating_add_unsigned(backup.downtime_ms));
+        let since_backup = self.undo.cluster.now_ms().wrapping_sub(backup.log_time.0).cast_signed();
+        let of_log_time = of_own_log_time.unwrap_or(since_backup);
         let mut comparison = Comparison { next: Some(selection.from.clone()), ..Comparison::default() };
         let mut result = Ok(());
         let mut has_keys = false;
@@ -333,7 +334,7 @@ impl<'u, 'a> Planner<'u, 'a> {
                 return result.is_ok();
             }
             has_keys = true;
-            has_ttls |= expiry.has_deadline();
+            has_ttls |= matches!(expiry, Expiry::At(_));
             let wanted = Wanted {
                 value: item.versioned.value.to_vec(),
                 revision: if is_own { item.versioned.revision } else { Index(0) },

@@ -529,7 +529,7 @@ fn open_backup(file: &Path, _: &crate::ArchiveArgs, _: Option<&Point>, _: &Path)
         time: None,
         dated: None,
         offset_ms,
-        downtime_ms: 0,
+        log_time: LogTime(0),
         read: Box::new(read),
     })
 }
