@@ -31,7 +31,7 @@ pub use flag::{FlagReader, variable_or_flag};
 pub use large_file::LargeFile;
 pub use list::items;
 pub use log_file::{log_file_options, restrict_log_file};
-pub use object::{Object, Opaque, Secrets, uncompressed};
+pub use object::{Object, Opaque, Secrets, uncompressed, uncompressed_len};
 pub use path::{
     Intended, behind_links, existing_or_intended, first_existing, intended_path, refuse_url, sync_directory,
     unless_unsupported,

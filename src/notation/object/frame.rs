@@ -39,6 +39,14 @@ pub fn uncompressed(value: &[u8]) -> Result<Cow<'_, [u8]>, Opaque> {
     }
 }
 
+/// Returns the length that [`uncompressed`] would have, without the work. The value must not be a damaged frame.
+pub fn uncompressed_len(value: &[u8]) -> usize {
+    match value.strip_prefix(MAGIC) {
+        Some([DEFLATE, _, _, _, _, body @ ..]) => varint(&mut &*body).map_or(value.len(), |declared| declared as usize),
+        _ => value.len(),
+    }
+}
+
 /// Returns `None` unless the stream ends exactly at its declared length.
 fn inflate(mut body: &[u8]) -> Option<Vec<u8>> {
     let declared = usize::try_from(varint(&mut body)?).ok()?;

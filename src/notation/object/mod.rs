@@ -14,7 +14,7 @@ use std::fmt;
 
 use serde_json::{Map, Value};
 
-pub use frame::uncompressed;
+pub use frame::{uncompressed, uncompressed_len};
 
 const ENCRYPTED: &[u8] = b"k8s:enc:";
 /// The hidden parts of a Secret. kubectl and other tools repeat its data in annotations, each under a name of its own.

@@ -185,10 +185,13 @@ impl Keys {
             }
             listed.push(version(happened, asker.shown(timeline.stamp_of(key, happened))));
             // An object is decoded whole, while the store is pinned.
-            let cost = |version: &Version| {
-                if version.object.is_some() { version.value_bytes } else { version.value_bytes.min(SHOWN_BYTES) }
+            bytes += match happened {
+                Happened::Written(written) if listed.last().is_some_and(|version| version.object.is_some()) => {
+                    notation::uncompressed_len(written.value)
+                }
+                Happened::Written(written) => written.value.len().min(SHOWN_BYTES),
+                _ => 0,
             };
-            bytes += listed.last().map_or(0, cost);
         }
         Ok(details)
     }
