@@ -109,6 +109,9 @@ pub(super) fn seconds(log_time: LogTime) -> u32 {
 impl Applying<'_> {
     pub(super) fn change_history(&mut self, action: HistoryAction, is_empty: bool) -> Outcome {
         let revision = self.revision;
+        if action == HistoryAction::Off {
+            self.list.forget(revision);
+        }
         let own = self.list.log().bounds();
         let bounds = match (action, self.list.agreed.or(own)) {
             (HistoryAction::On, None) => {
@@ -120,10 +123,7 @@ impl Applying<'_> {
                     is_trimmed: false,
                 })
             }
-            (HistoryAction::Off, Some(_)) => {
-                self.list.forget(revision);
-                None
-            }
+            (HistoryAction::Off, Some(_)) => None,
             (HistoryAction::Compact(_) | HistoryAction::Trim(_), None) => {
                 return Outcome::HistoryRefused(Refusal::HistoryOff);
             }

@@ -517,6 +517,15 @@ fn a_new_watch_gets_no_change_from_the_buffer_that_a_client_has_had_discarded_c4
 }
 
 #[test]
+fn turning_history_off_discards_the_recent_changes_also_if_it_was_off_c46() {
+    let mut rig = Rig::new();
+    rig.write(&["secret", "-secret"]);
+    assert_eq!(rig.replayed(UserId::ANONYMOUS, 0), Some(2));
+    rig.execute(&Command::History(HistoryAction::Off));
+    assert_eq!(rig.replayed(UserId::ANONYMOUS, 0), None);
+}
+
+#[test]
 fn without_history_a_watch_gets_no_change_from_before_its_permissions_c46() {
     use protocol::users::{Rights, UserAction, UserChange};
 
