@@ -302,7 +302,7 @@ fn member_change(out: &mut Vec<u8>, request: RequestId, result: Result<(), NotCh
             "the leader has `cluster-level = hold`, and this change would raise the feature level: set it to `auto`"
         }
         Err(NotChanged::NotUpgraded(node)) => {
-            why = format!("node {node} runs an older version, or is not connected: upgrade and start it, or remove it");
+            why = format!("node {node} runs an older version, or is not connected: start it with this version");
             &why
         }
         Err(NotChanged::NoQuorum) => {

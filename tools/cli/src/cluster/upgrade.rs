@@ -49,7 +49,7 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, verb: &UpgradeVerb) ->
         (true, true) => format!("the feature level can rise from {before} to {after}; upgrade any archiver first"),
         (true, false) => format!("the feature level has risen from {before} to {after}"),
     };
-    let object = json!({ "level_before": before, "level": after, "dry_run": dry_run });
+    let object = json!({ "ok": true, "level_before": before, "level": after, "dry_run": dry_run });
     if dry_run { output::show(globals, &text, &object) } else { output::done(globals, &text, &object) }
 }
 

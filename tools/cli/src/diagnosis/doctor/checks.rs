@@ -104,7 +104,7 @@ pub(super) fn of_statuses(nodes: &[Row]) -> Vec<Check> {
     } else {
         format!("all nodes run {}", versions.into_keys().collect::<String>())
     };
-    checks.push(Check::new("versions", Severity::of(false, differ), text, "finish the upgrade"));
+    checks.push(Check::new("versions", Severity::of(false, differ), text, "upgrade the older nodes"));
     checks
 }
 
