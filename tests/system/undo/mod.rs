@@ -320,7 +320,8 @@ fn an_undo_that_has_stopped_continues_from_its_private_plan_without_the_history_
     let other_run = std::fs::File::open(plan).expect("the plan");
     rustix::fs::flock(&other_run, rustix::fs::FlockOperation::LockExclusive).expect("no undo runs");
     assert!(scene.run(&undo, 1).contains("another undo"));
-    drop(other_run);
+    // A child that another test has just forked may share the descriptor, so closing it is not enough.
+    other_run.unlock().expect("it is locked");
     let said = scene.run(&undo, 4);
     assert!(said.contains("does not reach back to the plan"), "{said}");
     assert!(said.contains("continuing the plan") && said.contains("wrote 4105 keys"), "{said}");
