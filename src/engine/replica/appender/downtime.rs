@@ -232,7 +232,7 @@ impl Appender<'_> {
                 self.rules.expiry.note_appended(id);
                 self.append_time_entry(now);
                 effects.notices.push(format!(
-                    "after an outage, the TTLs with the rule of the Redis port count {} s since the last entry",
+                    "after an outage, the TTLs that count outages advance by {} s since the last entry",
                     (ms + MARGIN_MS) / 1_000
                 ));
             }
