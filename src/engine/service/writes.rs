@@ -145,15 +145,15 @@ impl Service {
         let is_renewal = Command::keeps_leases(body);
         let is_awaited = is_renewal && connection.renewals.submit(self.now, body_checksum, call.stream);
         let sequence = if is_awaited && sequence != LEASE_QUERY { AWAITED_RENEWAL } else { sequence };
-        let credential =
-            if user == UserId::ANONYMOUS && route != Route::Redirect && connection.caller.has_certificate_name() {
-                Credential::of_users(&self.known.users)
-            } else if is_renewal {
-                // A change of the password must not make the leases of open connections and streams expire.
-                Credential::NONE
-            } else {
-                login.credential_as(user)
-            };
+        let credential = if user == UserId::ANONYMOUS && route != Route::Redirect && connection.caller.has_credentials()
+        {
+            Credential::of_users(&self.known.users)
+        } else if is_renewal {
+            // A change of the password must not make the leases of open connections and streams expire.
+            Credential::NONE
+        } else {
+            login.credential_as(user)
+        };
         let (sent, body) = if credential == Credential::NONE || matches!(route, Route::Redirect | Route::Attempt) {
             let body = self.commands.keep(body);
             (body.clone(), body)

@@ -236,3 +236,15 @@ fn an_unconfirmed_denial_of_a_watch_leaves_its_stream_open_c394() {
     assert!(std::iter::from_fn(|| Frame::read(&mut rest)).all(|frame| !frame.is_last));
     assert!(bytes.windows(9).any(|text| text == b"no leader"));
 }
+
+/// A node resolves even the admin socket to no user for as long as it knows of no users at all.
+#[test]
+fn the_admin_socket_of_a_follower_that_has_missed_all_users_gets_no_denial_c394() {
+    let mut cluster = MemoryCluster::new(3);
+    let socket = cluster.connect_as(1, REDIS, Caller::local());
+    let mut client = Client { socket, protocol: REDIS, sent: 0 };
+    change_unseen(&mut cluster, &[ADD[0], ADD[1], ("default", UserAction::Revoke(Rights::ALL, b""))]);
+    PUT(&mut client, &mut cluster);
+    cluster.pass(Span::secs(1));
+    assert_eq!(client.answer(&mut cluster), Answer::NotNow);
+}
